@@ -32,6 +32,8 @@ type channel struct {
 	retired  []LedgerRow // of removed emitters, oldest first
 	restore  Restore
 
+	formerDefaults FormerDefaults
+
 	// entry is the entry being applied, and entryPoint locates its first event for this channel. Both are
 	// scratch values outside the replicated state.
 	entry      uint64
@@ -184,6 +186,8 @@ type ChannelInfo struct {
 	LastStamp  int64  // of the last accepted event; 0 without one
 	Restore    Restore
 
+	FormerDefaults FormerDefaults
+
 	DedupKeys   uint64
 	DedupWindow int64   // effective window in nanoseconds, at most the declared one
 	DedupBytes  uint64  // memory used by the ids on each node
@@ -268,6 +272,8 @@ func (s *state) info(c *channel) ChannelInfo {
 		DedupFull:   s.dedupFull(c),
 		LastStamp:   c.lastStamp,
 		Restore:     c.restore,
+
+		FormerDefaults: c.formerDefaults,
 	}
 
 	// The effective window is shorter if older keys were dropped, whether by a limit or under an earlier spec.

@@ -39,6 +39,7 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 	}
 
 	s.lengthenDedup(c, &want)
+	s.noteDefaultType(c, want.Type)
 	old := c.emitters
 	c.spec = want
 	c.canonical = bytes.Clone(p.Spec)

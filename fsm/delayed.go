@@ -57,8 +57,6 @@ func (e *emitter) cancelState(seq uint64, inTime bool) delivery.LetterState {
 // PendingRange returns the first run of consecutive pending deliveries in first..last. It reports false if there is none.
 // A long run may be returned in several parts.
 func (m *Machine) PendingRange(ref delivery.EmitterRef, first, last uint64) (Batch, bool) {
-	const longest = 4096
-
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 
@@ -66,6 +64,12 @@ func (m *Machine) PendingRange(ref delivery.EmitterRef, first, last uint64) (Bat
 	if e == nil {
 		return Batch{}, false
 	}
+	return e.pendingRange(first, last)
+}
+
+func (e *emitter) pendingRange(first, last uint64) (Batch, bool) {
+	const longest = 4096
+
 	last = min(last, e.ch.seq)
 	first = e.nextUnresolved(first, last)
 	if first > last {

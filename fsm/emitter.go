@@ -64,6 +64,8 @@ type emitter struct {
 	batches batches
 	routing routing
 
+	discards discards
+
 	// floorPoint holds back the floor, and only increases. It is a point at or below the first event still needed
 	// at its original position. It is meaningless while there is no such event.
 	floorPoint point

@@ -101,6 +101,9 @@ func (s *state) raiseFeature(f command.Feature) (command.PlainResult, error) {
 		return command.PlainResult{}, err
 	}
 
+	if s.feature < secondLevel && f.Level >= secondLevel {
+		s.beginRememberingDiscards()
+	}
 	if f.Level > s.feature {
 		s.feature = f.Level
 		s.markDirty(rowFeature)

@@ -129,6 +129,7 @@ func (s *state) updateLetter(e *emitter, d *letterRange, l *letterSlot, seq uint
 		s.markDirty(e.rowRouting())
 	default:
 		e.discarded++
+		s.markDiscarded(e, seq, 1)
 	}
 }
 

@@ -80,7 +80,7 @@ func (s *state) applyOutcome(e *emitter, o *command.Outcome) {
 	case delivery.Lost:
 		e.lost += s.resolveRange(e, o, nil)
 	case delivery.Expired:
-		e.discarded += s.resolveRange(e, o, nil)
+		s.discardRange(e, o)
 	case delivery.Moved:
 		n := s.resolveRange(e, o, nil)
 		e.delivered += n

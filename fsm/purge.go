@@ -95,9 +95,16 @@ func extendRanges(ranges []command.Outcome, seq uint64) []command.Outcome {
 func (s *state) discardRanges(e *emitter, ranges []command.Outcome) (n uint64) {
 	low := e.low
 	for i := range ranges {
-		n += s.resolveRange(e, &ranges[i], nil)
+		n += s.discardRange(e, &ranges[i])
 	}
-	e.discarded += n
 	s.releaseResolved(e, low, ranges)
+	return n
+}
+
+// discardRange is resolveRange for discarded deliveries, which it also counts and remembers.
+func (s *state) discardRange(e *emitter, o *command.Outcome) uint64 {
+	s.markPendingDiscarded(e, o.First, o.Last)
+	n := s.resolveRange(e, o, nil)
+	e.discarded += n
 	return n
 }

@@ -127,19 +127,26 @@ func appendResolved(dst []byte, e *emitter, id rowID) ([]byte, bool) {
 	if b == nil {
 		return dst, false
 	}
+	return b.append(dst), true
+}
 
+func (b *block) append(dst []byte) []byte {
 	for _, w := range b.words {
 		dst = wire.AppendWord(dst, w)
 	}
-	return dst, true
+	return dst
 }
 
-func readResolved(_ *state, e *emitter, id rowID, r *wire.Reader) {
+func readBitmap(id rowID, r *wire.Reader) *block {
 	b := &block{row: id.row}
 	for i := range b.words {
 		b.words[i] = r.Word()
 	}
+	return b
+}
 
+func readResolved(_ *state, e *emitter, id rowID, r *wire.Reader) {
+	b := readBitmap(id, r)
 	e.blocks[id.nums[2]] = b
 	e.count += b.ones()
 }

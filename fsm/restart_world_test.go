@@ -156,7 +156,19 @@ func (w *world) cancel(e EmitterInfo) {
 	c := cancelOf(e, w.some(e.LowWater+1, e.NextSeq, 6)...)
 	c.CalendarRevision = e.Calendar.Revision
 	c.DedupKey = event.DedupKeyOf(event.HashKey{1}, e.ChannelIndex, "/s", fmt.Sprint(w.IntN(60)))
-	w.do(c)
+	if !w.m.RemembersDiscards() {
+		w.do(c)
+		return
+	}
+
+	// Resolved events may be poison, and a cancellation without any event leaves its key.
+	withdrawal := command.Withdraw{Cancel: c}
+	withdrawal.Seqs = oneOf(w, nil, c.Seqs, w.some(1, e.NextSeq, 6))
+	if n := len(withdrawal.Seqs); n > 1 && w.IntN(4) == 0 {
+		withdrawal.Originals = []command.Original{{Copy: withdrawal.Seqs[n-1], Seq: 1 + w.Uint64N(withdrawal.Seqs[n-1]-1)}}
+		w.originals++
+	}
+	w.do(withdrawal)
 }
 
 func (w *world) moveTask(EmitterInfo) {

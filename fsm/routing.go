@@ -20,7 +20,7 @@ type routing struct {
 	selected uint64 // the decided events after it are all filtered
 	filtered uint64 // the ledger's column
 	drainTo  uint64 // while draining: the last event accepted before
-	changed  uint64 // the last event accepted before the present selection; only findings use it
+	changed  uint64 // the last event accepted before the present selection
 	old      []oldSelection
 	failed   []uint64 // ascending; the owner turns these into poison, and the next verdict drops the resolved ones
 }

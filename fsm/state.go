@@ -129,4 +129,8 @@ func (s *state) advance(stamp int64) {
 	s.dropIdle()
 	s.skipCarriedLetters()
 	s.moveHorizon()
+
+	if before/forgetDiscardsEvery != s.stamp/forgetDiscardsEvery {
+		s.forgetDiscards()
+	}
 }

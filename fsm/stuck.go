@@ -175,7 +175,7 @@ func (s *state) discardStuck(e *emitter, seq uint64) bool {
 	c, _ := e.batches.find(seq)
 	low := e.low
 	outcomes := []command.Outcome{{First: c.First, Last: c.Last}}
-	e.discarded += s.resolveRange(e, &outcomes[0], nil)
+	s.discardRange(e, &outcomes[0])
 	s.rememberClosed(closedLetter{ref: e.ref(), seq: l.Seq, position: l.Position, kind: delivery.Discarded, stamp: s.stamp})
 	s.releaseResolved(e, low, outcomes)
 	return true

@@ -45,6 +45,10 @@ const (
 	tableGaps             table = 31
 	tableChanges          table = 32
 	tableCalendar         table = 33
+	tableDiscarded        table = 34
+	tableCancelled        table = 35
+	tableLostDiscards     table = 36
+	tableFormerDefaults   table = 37
 
 	tableEnd table = iota + 1 // one more than the lines above
 )
@@ -86,6 +90,10 @@ var tables = [tableEnd]tableDef{
 	tableGaps:             global("gaps", appendGap, readGap),
 	tableChanges:          global("changes", appendChanges, readChanges),
 	tableCalendar:         global("calendar", appendCalendar, readCalendar),
+	tableDiscarded:        perEmitter("discarded", appendDiscarded, readDiscarded, markDiscardedDirty),
+	tableCancelled:        perEmitter("cancelled", appendCancelled, readCancelled, markCancelledDirty),
+	tableLostDiscards:     perEmitter("lost-discards", appendLostDiscards, readLostDiscards, markEmitterRowDirty),
+	tableFormerDefaults:   perChannel("former-defaults", appendFormerDefaults, readFormerDefaults, markChannelRowDirty),
 }
 
 // tableDef connects a table to the state. Build it with global, perChannel or perEmitter.

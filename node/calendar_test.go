@@ -277,7 +277,7 @@ func TestEveryTimeInTheAPIIsCalendarTime(t *testing.T) {
 		time.Sleep(15 * time.Second)
 
 		recently := time.Now().Add(-time.Minute).UTC().Format(time.RFC3339)
-		q.operate("jobs", `{"kind":"delivered","channel":"c","emitter":"w","include_cancelled":true,"since":"`+recently+`"}`)
+		q.operate("jobs", `{"kind":"delivered","channel":"c","emitter":"w","since":"`+recently+`"}`)
 		letter := q.letters("dead", "dead")[0].ID
 
 		for _, path := range []string{

@@ -3,7 +3,6 @@ package node
 import (
 	"fmt"
 	"net/http"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -69,19 +68,6 @@ func TestAReminderWhoseTransformFailsIsNotSentEarlyAndBecomesPoisonWhenDue(t *te
 	})
 }
 
-func TestTheAdviceToReplayPoisonWarnsOfCancellationsIfTheEmitterHasADelay(t *testing.T) {
-	withTrueTime(t, 1, func(t *testing.T, q queues) {
-		q.declare("", inAMinute+withATypo)
-		q.remind("t", time.Minute, "a")
-		time.Sleep(2 * time.Minute)
-
-		findings := ask[apitype.Status](q.nodes[0], "GET /v1/status", "").Findings
-		i := slices.IndexFunc(findings, func(f apitype.Finding) bool { return f.Kind == "poison" })
-		require.NotEqual(t, -1, i, describeFindings(findings))
-		require.Contains(t, findings[i].Remedy, "tried to cancel")
-	})
-}
-
 func TestAResendIsAConflictOnlyIfTheProducerHasCancelledTheEvent(t *testing.T) {
 	withTrueTime(t, 3, func(t *testing.T, q queues) {
 		q.declare(`"dedup":{"window":"2m"}`, `"delay":"1h"`, newBodies(t).timed(`"delay":"1h"`))
@@ -104,36 +90,6 @@ func TestAResendIsAConflictOnlyIfTheProducerHasCancelledTheEvent(t *testing.T) {
 
 		time.Sleep(3 * time.Minute)
 		require.Equal(t, http.StatusOK, q.sendSame("by its producer"), "the dedup window has passed")
-	})
-}
-
-func TestARangeReplayOfAnEmitterWithADelayNeedsConsentToSendCancelledEvents(t *testing.T) {
-	withTrueTime(t, 1, func(t *testing.T, q queues) {
-		const job = `{"kind":"delivered","channel":"c","emitter":%q,%s}`
-		w := newBodies(t)
-		q.declare(`"retention":{"keep":"1h"}`, inAMinute, w.timed(atItsTime))
-		q.remind("t", time.Minute, "paid")
-		time.Sleep(5 * time.Second)
-		require.Equal(t, "q cancelled, w cancelled", q.withdraw("paid"))
-		time.Sleep(time.Minute)
-
-		for _, emitter := range []string{"q", "w"} {
-			for _, selection := range []string{`"since":"1h"`, `"from_index":1`, `"since":"1h","dry_run":true`} {
-				status, body := q.postJSON("jobs", fmt.Sprintf(job, emitter, selection))
-				require.Equal(t, http.StatusConflict, status, body)
-				require.Contains(t, body, "--include-cancelled")
-			}
-		}
-
-		_, preview := q.postJSON("jobs", `{"kind":"dead_letters","channel":"c","emitter":"w","force":true,"dry_run":true}`)
-		require.Contains(t, preview, "even if their producer has cancelled them", "a replay of poison gets a warning instead")
-
-		q.operate("jobs", fmt.Sprintf(job, "w", `"since":"1h","include_cancelled":true`))
-		time.Sleep(5 * time.Second)
-		require.Len(t, w.take(), 1)
-
-		started := ask[apitype.AuditPage](q.nodes[0], "GET /v1/audit?action=job.start&result=success", "")
-		require.Contains(t, started.Records[0].Detail, "cancelled")
 	})
 }
 

@@ -220,7 +220,7 @@ func TestAReplayOfARangeNeitherSendsNorDoublesADelayedEvent(t *testing.T) {
 		q.declare(`"retention":{"keep":"1h"}`, "", w.timed(`"delay":"1m"`))
 		q.operate("channels/c/events", `1`)
 		time.Sleep(time.Second)
-		q.operate("jobs", fmt.Sprintf(`{"channel":"c","emitter":"w","kind":%q,"from_index":1,"include_cancelled":true}`, apitype.JobDelivered))
+		q.operate("jobs", fmt.Sprintf(`{"channel":"c","emitter":"w","kind":%q,"from_index":1}`, apitype.JobDelivered))
 		require.Empty(t, w.take())
 		time.Sleep(2 * time.Minute)
 		require.Len(t, w.take(), 1)

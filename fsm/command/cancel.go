@@ -35,27 +35,32 @@ func (Cancel) Kind() Kind { return KindCancel }
 // Append appends | channel n | emitter n | spec version n | calendar revision n | deadline z | seqs | dedup key [16] |.
 // A zero key is left out.
 func (c Cancel) Append(dst []byte) []byte {
-	dst = head(dst, KindCancel)
-	for _, n := range [...]uint64{c.ChannelIndex, c.EmitterIndex, c.SpecVersion, c.CalendarRevision} {
-		dst = wire.AppendUint(dst, n)
-	}
-	dst = wire.AppendInt(dst, c.Deadline)
-	dst = appendSeqs(dst, c.Seqs)
-
+	dst = c.appendWithoutKey(head(dst, KindCancel))
 	if c.DedupKey != [16]byte{} {
 		dst = append(dst, c.DedupKey[:]...)
 	}
 	return dst
 }
 
-func decodeCancel(r *wire.Reader) Command {
-	c := Cancel{
+func (c Cancel) appendWithoutKey(dst []byte) []byte {
+	for _, n := range [...]uint64{c.ChannelIndex, c.EmitterIndex, c.SpecVersion, c.CalendarRevision} {
+		dst = wire.AppendUint(dst, n)
+	}
+	return appendSeqs(wire.AppendInt(dst, c.Deadline), c.Seqs)
+}
+
+func readCancelWithoutKey(r *wire.Reader) Cancel {
+	return Cancel{
 		EmitterRef:       readEmitterRef(r),
 		SpecVersion:      r.Uint(),
 		CalendarRevision: r.Uint(),
 		Deadline:         r.Int(),
 		Seqs:             readSeqs(r),
 	}
+}
+
+func decodeCancel(r *wire.Reader) Command {
+	c := readCancelWithoutKey(r)
 	if r.Len() > 0 {
 		copy(c.DedupKey[:], r.Raw(len(c.DedupKey)))
 		if c.DedupKey == [16]byte{} {

@@ -119,6 +119,14 @@ func samples() map[string]Command {
 		"restore-request": RestoreRequest{ID: id, Offset: 299, Body: []byte("\x01an event batch")},
 		"job-move":        JobMove{ID: id, EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Seqs: []uint64{5, 299}, Body: []byte("\x01an event batch")},
 		"job-control":     JobControl{ID: id, State: JobPaused},
+		"job-start-with": JobStartWith{
+			JobStart:   JobStart{ID: id, EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Target: 8, FromLog: true, FromIndex: 300},
+			JobOptions: JobOptions{SkipDiscarded: true},
+		},
+		"withdraw": Withdraw{
+			Cancel:    Cancel{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, SpecVersion: 3, Deadline: 99, Seqs: []uint64{5, 299}, DedupKey: id},
+			Originals: []Original{{Copy: 299, Seq: 200}, {Copy: 299, Seq: 2}},
+		},
 		"job-steps": JobSteps{
 			ID:         id,
 			Epoch:      4,

@@ -41,6 +41,8 @@ const (
 	KindRestoreBegin   Kind = 32
 	KindRestoreRequest Kind = 33
 	KindJobSteps       Kind = 34
+	KindJobStartWith   Kind = 35
+	KindWithdraw       Kind = 36
 
 	LastKind Kind = iota // the number of lines above
 )
@@ -84,6 +86,8 @@ var kinds = [LastKind + 1]struct {
 	KindRestoreBegin:   {"restore-begin", decodeRestoreBegin},
 	KindRestoreRequest: {"restore-request", decodeRestoreRequest},
 	KindJobSteps:       {"job-steps", decodeJobSteps},
+	KindJobStartWith:   {"job-start-with", decodeJobStartWith},
+	KindWithdraw:       {"withdraw", decodeWithdraw},
 }
 
 // String returns the name used in docs/internals/format/command.md.

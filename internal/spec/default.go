@@ -14,9 +14,11 @@ const (
 	ByNone    = "none"
 )
 
-// The defaults. docs/reference/channels.md lists them.
+// DefaultType is the type of an event that has none, unless its channel names another.
+const DefaultType = "penstock.event"
+
+// The other defaults. docs/reference/channels.md lists them.
 const (
-	defaultType        = "penstock.event"
 	defaultKeep        = Duration(72 * time.Hour)
 	defaultWindow      = Duration(10 * time.Minute)
 	defaultConcurrency = 16
@@ -135,7 +137,7 @@ func (c *Channel) ApplyDefaults() {
 // normalize sets the defaults that depend on other fields, and gives empty lists and maps a single form.
 func (c *Channel) normalize() {
 	setDefault(&c.Source, "/channels/"+c.Name)
-	setDefault(&c.Type, defaultType)
+	setDefault(&c.Type, DefaultType)
 	setDefault(&c.Dedup.OnFull, defaultOnFull(c.Semantics))
 	if c.Order == OrderKey {
 		setDefault(&c.OnMissingKey, MissingKeyReject)

@@ -384,9 +384,7 @@ func (v *view) mismatchFinding(e *emitter) apitype.Finding {
 		Event: v.example(e, m.lastTried),
 	}
 	if e.declared.Delays() {
-		// The command leaves the flag out, so that pasting it cannot send cancelled events.
-		f.Remedy += " The replay would also send events that their producers have cancelled, so add --include-cancelled to accept that." +
-			" Dropped events that aren't due yet need --reschedule instead, which also brings back cancelled ones that aren't due."
+		f.Remedy += " Dropped events that aren't due yet need --reschedule."
 	}
 
 	switch {

@@ -497,8 +497,6 @@ func (v *view) poisonFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 	if e.loses() {
 		f.Remedy = "Fix the producer or the spec. An at-most-once channel can't replay, so export the events and send them again " +
 			"(docs/guides/routing.md#send-an-export-again), or discard them."
-	} else if e.declared.Delays() {
-		f.Remedy += " Poison can't be cancelled, so a replay also sends the events that producers have tried to cancel in the meantime."
 	}
 
 	ongoing := v.now.Sub(c.last) < recently && c.last.Sub(c.first) >= failureGrace

@@ -94,6 +94,7 @@ func (r *resolved) note(o command.Outcome, stamp int64) {
 
 var resolving = []command.Kind{
 	command.KindOutcomes, command.KindAssign, command.KindVerdicts, command.KindPurge, command.KindJobMove, command.KindCancel,
+	command.KindWithdraw,
 }
 
 // decodeResolving decodes a command that can resolve deliveries. It returns nil for any other command, and for a malformed
@@ -105,6 +106,9 @@ func decodeResolving(c []byte) command.Command {
 	decoded, err := command.Decode(c)
 	if err != nil {
 		return nil
+	}
+	if w, ok := decoded.(command.Withdraw); ok {
+		return w.Cancel
 	}
 	return decoded
 }

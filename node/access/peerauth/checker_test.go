@@ -119,9 +119,9 @@ func TestEveryCommandAndMethodNeedsItsRole(t *testing.T) {
 		"":                      {"restore-begin", "restore-request", "unlisted"}, // a restore needs two roles
 		"producer":              {"request"},
 		"viewer operator admin": {"node.history"},
-		"operator":              {"emitter-pause", "job-start", "job-control", "gap-decision", "dlq.replay", "emitter.retry", "emitter.test"},
+		"operator":              {"emitter-pause", "job-start", "job-control", "gap-decision", "job-start-with", "dlq.replay", "emitter.retry", "emitter.test"},
 		"admin":                 {"channel-put", "channel-delete", "cluster.member"},
-		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-request", "source-forget", "verdicts", "removed-nodes", "source-gap", "job-move", "cancel", "job-steps", "cluster.log-read", "cluster.snapshot-read", "history.offer", "history.extent", "node.report", "node.hashes", "emitter.reach"},
+		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-request", "source-forget", "verdicts", "removed-nodes", "source-gap", "job-move", "cancel", "job-steps", "withdraw", "cluster.log-read", "cluster.snapshot-read", "history.offer", "history.extent", "node.report", "node.hashes", "emitter.reach"},
 		"operator admin":        {"dedup-bound", "purge"},
 		"admin node":            {"assign", "handover", "calendar"},
 		"operator node":         {"outcomes", "replay-claim", "replay-release", "discard"},

@@ -33,6 +33,8 @@ func (c *Checker) channelsOfCommand(encoded []byte) []string {
 	switch cmd := decoded.(type) {
 	case command.JobStart:
 		return append(c.state.JobChannels(cmd), c.state.ScopeChannels(cmd)...)
+	case command.JobStartWith:
+		return append(c.state.JobChannels(cmd.JobStart), c.state.ScopeChannels(cmd.JobStart)...)
 	case command.JobControl:
 		job, _ := c.state.Job(cmd.ID)
 		if cmd.State == command.JobRunning {

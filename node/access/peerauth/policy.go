@@ -36,6 +36,7 @@ var commands = map[command.Kind]policy{
 	command.KindChannelPut:    {roles: admin},
 	command.KindChannelDelete: {roles: admin},
 	command.KindJobStart:      {roles: operator, channels: (*Checker).channelsOfCommand},
+	command.KindJobStartWith:  {roles: operator, channels: (*Checker).channelsOfCommand},
 	command.KindJobControl:    {roles: operator, channels: (*Checker).channelsOfCommand},
 	command.KindEmitterPause:  {roles: operator, channels: (*Checker).channelsOfCommand},
 	command.KindGapDecision:   {roles: operator, channels: (*Checker).channelsOfCommand},
@@ -73,6 +74,7 @@ var commands = map[command.Kind]policy{
 	command.KindJobSteps:    {nodes: true},
 	command.KindJobMove:     {nodes: true},
 	command.KindCancel:      {nodes: true}, // the owner computes the due times
+	command.KindWithdraw:    {nodes: true},
 	command.KindVerdicts:    {nodes: true},
 	command.KindCarry:       {nodes: true},
 	command.KindYield:       {nodes: true},

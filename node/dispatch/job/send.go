@@ -57,7 +57,7 @@ func (s supplier) send(ctx context.Context, turn *replay.Turn, ended chan<- *ste
 	}
 
 	// Free the events, because the step may stay in the window for a long time.
-	s.batch.Deliveries = nil
+	s.batch.Deliveries, s.ownIDs = nil, nil
 
 	// This comes before the end of the turn. Otherwise the next step of a key could be committed first, and after a crash
 	// this one would be sent again behind it.
@@ -65,7 +65,8 @@ func (s supplier) send(ctx context.Context, turn *replay.Turn, ended chan<- *ste
 	turn.End(undelivered)
 }
 
-// Ready fails unless the job may send now. It also removes the dead letters that were resolved since they were read.
+// Ready fails unless the job may send now. It also removes the events that were discarded, and the dead letters that were resolved,
+// since they were read.
 func (s supplier) Ready() (err error) {
 	if j, _ := s.deps.Machine.Job(s.job.ID); j.State != command.JobRunning {
 		return errors.New("the job does not run")
@@ -74,6 +75,9 @@ func (s supplier) Ready() (err error) {
 	// This follows the look at the job's state, because the job may have been started or resumed after a change (P18).
 	if s.outdated() {
 		return errors.New("the job is restarting with new settings")
+	}
+	if s.job.SkipDiscarded {
+		s.dropDiscarded(s.deps.Machine, s.job)
 	}
 	if s.job.FromLog {
 		return nil

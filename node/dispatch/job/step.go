@@ -10,9 +10,10 @@ type step struct {
 	first, next uint64 // its sequence numbers, without next
 	batch       emit.Batch
 	bytes       uint64
-	weight      int64 // its share of the window
-	accepted    int64 // stamp of the batch's first event
-	readInvalid bool  // an event that was accepted as invalid was read for it
+	weight      int64   // its share of the window
+	accepted    int64   // stamp of the batch's first event
+	readInvalid bool    // an event that was accepted as invalid was read for it
+	ownIDs      []ownID // ascending; only if the job gives the events new ones
 
 	results   command.JobResults
 	discarded uint64             // those of results.Skipped that were left out because they had been discarded

@@ -37,13 +37,14 @@ var (
 	errCommit = errors.New("commit the cancellation")
 	// errUnconfirmed marks the failure of a call to the owner, which may have cancelled events all the same.
 	errUnconfirmed = errors.New("the outcome is unknown")
+	errSpecChanged = errors.New("the emitter's due times have changed during the request")
 )
 
 // byOperator is the dedup key of an operator's cancellation. The producer knows nothing of such a cancellation, so its
 // retry must remain a duplicate.
 var byOperator [16]byte
 
-// Result counts the pending events that a cancellation has found.
+// Result counts the pending and poison events that a cancellation has found.
 type Result struct {
 	// Cancelled events are discarded in the log, and get no attempt.
 	Cancelled uint64 `json:"cancelled"`
@@ -58,10 +59,11 @@ func (r *Result) add(other Result) {
 	r.TooLate += other.TooLate
 }
 
-// candidate is a pending event that someone wants to cancel.
+// candidate is a pending or poison event that someone wants to cancel.
 type candidate struct {
-	seq uint64
-	due int64 // 0 if it has no delay
+	seq    uint64
+	due    int64  // 0 if it has no delay, and neverDue for poison
+	copyOf uint64 // the event from which a replay has made it, or 0
 }
 
 const cancelEventMethod peer.Method[cancelEventRequest, cancelEventResponse] = "delayed.cancel-event"
@@ -82,8 +84,8 @@ type cancelEventResponse struct {
 	Interrupted string `json:"interrupted,omitempty"`
 }
 
-// CancelEvent cancels all delayed events of an emitter that have this source and id. The emitter must have a delay or a
-// deliver_at. An empty Result means that this call has cancelled nothing. After an error, some of the events may be
+// CancelEvent cancels all delayed and poison events of an emitter that have this source and id. The emitter must have a delay
+// or a deliver_at. An empty Result means that this call has cancelled nothing. After an error, some of the events may be
 // cancelled, and the call can be repeated.
 //
 // It tries again while the emitter restarts or changes its owner. If the producer had to repeat its request instead, it
@@ -171,7 +173,10 @@ func (s *Service) cancelEventHere(ctx context.Context, q cancelEventRequest) (Re
 	result, err := s.cancelSeqs(ctx, e, seqs, dedupKey, func(d *emit.Delivery) bool {
 		return d.Event.Source == q.Source && d.Event.ID == q.EventID
 	})
-	return result, cmp.Or(err, incomplete)
+	if err := cmp.Or(err, incomplete); err != nil || result != (Result{}) {
+		return result, err
+	}
+	return Result{}, s.rememberCancellation(ctx, e, dedupKey)
 }
 
 const cancelOneMethod peer.Method[ID, Result] = "delayed.cancel"
@@ -205,12 +210,12 @@ func (s *Service) cancelSeqs(ctx context.Context, e *fsm.EmitterInfo, seqs []uin
 	for chunk := range slices.Chunk(seqs, cancelChunk) {
 		var found []candidate
 		for _, seq := range chunk {
-			_, err := s.visitPending(ctx, e, seq, seq, func(d *emit.Delivery) bool {
+			_, err := s.visitCancellable(ctx, e, seq, seq, func(d *emit.Delivery, invalid bool) bool {
 				if !wanted(d) {
 					return true
 				}
-				if due, ok := times.dueOf(ctx, d); ok {
-					found = append(found, candidate{seq: seq, due: due})
+				if c, ok := s.candidateOf(ctx, e, times, d, invalid); ok {
+					found = append(found, c)
 				}
 				return true
 			})
@@ -277,7 +282,7 @@ func (s *Service) cancelSelectedHere(ctx context.Context, q Bulk) (BulkResult, e
 		next, err := s.visitPending(ctx, e, out.Next, q.Last, func(d *emit.Delivery) bool {
 			if q.Selection.selects(d) {
 				if due, ok := times.dueOf(ctx, d); ok && due > now {
-					found = append(found, candidate{seq: d.Seq, due: due})
+					found = append(found, candidate{seq: d.Seq, due: due, copyOf: d.Event.ReplayOf()})
 				}
 			}
 			return len(found) < cancelChunk && time.Now().Before(stopAt)
@@ -352,14 +357,18 @@ func (s *Service) commitCancel(ctx context.Context, e *fsm.EmitterInfo, candidat
 		return result, nil, nil
 	}
 
-	cancel := commandFor(e, inTime)
+	cancel := cancelOf(e, inTime)
 	cancel.DedupKey = dedupKey
-	committed, err := command.Commit[command.LettersResult](ctx, s.deps.Cluster, cancel)
+	proposal, err := s.commandFor(ctx, cancel, inTime)
+	if err != nil {
+		return result, nil, err
+	}
+	committed, err := command.Commit[command.LettersResult](ctx, s.deps.Cluster, proposal)
 	if err != nil {
 		return result, nil, fmt.Errorf("%w: %w", errCommit, err)
 	}
 	if committed.Status != command.OK {
-		return result, nil, errors.New("the emitter's due times have changed during the request")
+		return result, nil, errSpecChanged
 	}
 
 	now := s.deps.Cluster.Now().UnixNano()
@@ -401,8 +410,8 @@ func (s *Service) inTime(e *fsm.EmitterInfo, candidates []candidate, sentEarly m
 	})
 }
 
-// commandFor returns a command that applies only while all candidates are far enough from their due times.
-func commandFor(e *fsm.EmitterInfo, candidates []candidate) command.Cancel {
+// cancelOf returns a command that applies only while all candidates are far enough from their due times.
+func cancelOf(e *fsm.EmitterInfo, candidates []candidate) command.Cancel {
 	earliest := slices.MinFunc(candidates, func(a, b candidate) int { return cmp.Compare(a.due, b.due) })
 	return command.Cancel{
 		EmitterRef:       e.EmitterRef,

@@ -54,10 +54,28 @@ func (s Selection) selects(d *emit.Delivery) bool {
 // false. It reads no resolved event, because the log may have dropped those. The deliveries have no due time yet, and share
 // the memory of their request. next is the first sequence number that it has not dealt with, also after an error.
 func (s *Service) visitPending(ctx context.Context, e *fsm.EmitterInfo, first, last uint64, visit func(*emit.Delivery) bool) (next uint64, err error) {
+	return s.visitRuns(ctx, e, s.deps.Machine.PendingRange, first, last, func(d *emit.Delivery, invalid bool) bool {
+		return invalid || visit(d)
+	})
+}
+
+// visitCancellable is like visitPending, but also visits invalid events and open poison.
+func (s *Service) visitCancellable(ctx context.Context, e *fsm.EmitterInfo, first, last uint64, visit visitor) (next uint64, err error) {
+	return s.visitRuns(ctx, e, s.deps.Machine.CancellableRange, first, last, visit)
+}
+
+type (
+	// visitor gets an event, and whether it was accepted as invalid. It returns false to stop.
+	visitor func(d *emit.Delivery, invalid bool) bool
+	// runFinder returns the first run of events to visit in first..last.
+	runFinder func(ref delivery.EmitterRef, first, last uint64) (fsm.Batch, bool)
+)
+
+func (s *Service) visitRuns(ctx context.Context, e *fsm.EmitterInfo, nextRun runFinder, first, last uint64, visit visitor) (next uint64, err error) {
 	var cursor logread.Cursor
 	next = first
 	for more := true; more; {
-		run, ok := s.deps.Machine.PendingRange(e.EmitterRef, next, last)
+		run, ok := nextRun(e.EmitterRef, next, last)
 		if !ok {
 			return last + 1, nil
 		}
@@ -71,20 +89,25 @@ func (s *Service) visitPending(ctx context.Context, e *fsm.EmitterInfo, first, l
 				return false
 			}
 
-			invalid := n.Request.Envelope(n.I).Flags&event.FlagPoison != 0
-			if !invalid && !d.Event.Addressees().Excludes(e.Emitter) {
-				more = visit(&d)
+			if !d.Event.Addressees().Excludes(e.Emitter) {
+				more = visit(&d, n.Request.Envelope(n.I).Flags&event.FlagPoison != 0)
 			}
 
 			next = n.Seq + 1
 			return more && next <= run.Last
 		})
 
-		// A read may fail because its event was resolved, and deleted, in the meantime.
-		stoppedShort := more && next <= run.Last
-		if stoppedShort && (ctx.Err() != nil || !s.deps.Machine.Resolved(e.EmitterRef, next)) {
+		if !more || next > run.Last {
+			continue
+		}
+
+		// A read may fail because its event was resolved, and deleted, in the meantime. Lost poison can't be sent either.
+		_, stillWanted := nextRun(e.EmitterRef, next, next)
+		lostPoison := errors.As(err, new(*logread.LostError)) && s.deps.Machine.Resolved(e.EmitterRef, next)
+		if ctx.Err() != nil || (stillWanted && !lostPoison) {
 			return next, fmt.Errorf("read event %d of the channel: %w", next, cmp.Or(decodeErr, err, errLogEnds))
 		}
+		next++
 	}
 	return next, nil
 }

@@ -39,14 +39,14 @@ const (
 
 var errIndexFull = errors.New("too many events are pending to look one up by its id")
 
-// index finds an emitter's pending events by their source and id. The owner builds it from the log, and keeps it in memory.
+// index finds an emitter's pending events and open poison by their source and id. The owner builds it from the log, and keeps it in memory.
 //
 // It follows the log apart from the emitter's own reader, which stops while the destination has a backlog. A producer must
 // be able to cancel a new event then too.
 type index struct {
 	lock *semaphore.Weighted // guards all other fields; waiting for it ends with a context
 
-	next    uint64 // every pending event below it has an entry
+	next    uint64 // every such event below it has an entry
 	buckets map[uint8][]indexEntry
 	size    int
 	pruned  time.Time
@@ -133,10 +133,7 @@ func (s *Service) updateIndexes(ctx context.Context) (behind bool, firstErr erro
 	wanted := map[delivery.EmitterRef]bool{}
 	defer s.indexes.keepOnly(wanted)
 
-	for _, e := range s.deps.Machine.EmittersWithBacklog() {
-		if e.Owner != s.deps.NodeID || !e.Spec.Delays() {
-			continue
-		}
+	for _, e := range s.indexedEmitters() {
 		wanted[e.EmitterRef] = true
 
 		x, err := s.indexes.acquire(ctx, e.EmitterRef)
@@ -155,11 +152,17 @@ func (s *Service) updateIndexes(ctx context.Context) (behind bool, firstErr erro
 	return behind, firstErr
 }
 
+// indexedEmitters returns the emitters of this node at which a producer has something to cancel.
+func (s *Service) indexedEmitters() []fsm.EmitterInfo {
+	return slices.DeleteFunc(s.deps.Machine.EmittersWithCancellable(), func(e fsm.EmitterInfo) bool { return e.Owner != s.deps.NodeID })
+}
+
 // update adds events to an index until it is complete or stopAt has passed. done means that it has all events that e knows
 // of.
 func (s *Service) update(ctx context.Context, x *index, e *fsm.EmitterInfo, stopAt time.Time) (done bool, _ error) {
 	// Entries of resolved events are dropped together, once they are a good part of the index.
-	manyStale := x.size > int(e.Pending+e.Pending/4)+1024
+	cancellable := int(e.Pending + e.Poison)
+	manyStale := x.size > cancellable+cancellable/4+1024
 	if manyStale || (s.isFull(x) && time.Since(x.pruned) >= pruneInterval) {
 		s.prune(x, e.EmitterRef)
 	}
@@ -171,7 +174,7 @@ func (s *Service) update(ctx context.Context, x *index, e *fsm.EmitterInfo, stop
 	}
 
 	last := min(e.NextSeq-1, e.LowWater+fsm.Window)
-	next, err := s.visitPending(ctx, e, x.next, last, func(d *emit.Delivery) bool {
+	next, err := s.visitCancellable(ctx, e, x.next, last, func(d *emit.Delivery, _ bool) bool {
 		bucket, hash := hashOf(d.Event.Source, d.Event.ID)
 		x.buckets[bucket] = append(x.buckets[bucket], indexEntry{hash: hash, seq: uint32(d.Seq)})
 		x.size++
@@ -190,11 +193,14 @@ func (s *Service) isFull(x *index) bool {
 	return x.size >= maxIndexed || s.indexes.entries.Load() >= maxIndexedOnNode
 }
 
-// prune drops the entries of resolved events.
+// prune drops the entries of events that are neither pending nor poison any more.
 func (s *Service) prune(x *index, ref delivery.EmitterRef) {
 	size := 0
 	for bucket, entries := range x.buckets {
-		entries = slices.DeleteFunc(entries, func(entry indexEntry) bool { return s.deps.Machine.Resolved(ref, x.seqOf(entry)) })
+		entries = slices.DeleteFunc(entries, func(entry indexEntry) bool {
+			_, cancellable := s.deps.Machine.CancellableRange(ref, x.seqOf(entry), x.seqOf(entry))
+			return !cancellable
+		})
 		x.buckets[bucket] = slices.Clone(entries)
 		size += len(entries)
 	}
@@ -204,7 +210,7 @@ func (s *Service) prune(x *index, ref delivery.EmitterRef) {
 	x.pruned = time.Now()
 }
 
-// lookUp returns the sequence numbers of the pending events that may have this source and id, ascending. If the index
+// lookUp returns the sequence numbers of the indexed events that may have this source and id, ascending. If the index
 // lacks some events, it returns those that it has found together with an error.
 func (s *Service) lookUp(ctx context.Context, e *fsm.EmitterInfo, source, id string) ([]uint64, error) {
 	x, err := s.indexes.acquire(ctx, e.EmitterRef)

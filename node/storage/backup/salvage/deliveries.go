@@ -221,12 +221,32 @@ func (c *Channel) encode(d Delivery) apitype.RestoredEvent {
 	history := c.machine.HistoryID()
 	return apitype.RestoredEvent{
 		Emitters:  []string{d.Emitter.Emitter},
-		Event:     d.event.AppendRecord(nil),
+		Event:     c.withDiscards(d).AppendRecord(nil),
 		DelayFrom: cal.CurrentTime(delayFrom),
 		MessageID: messageID,
 		Sent:      cal.Time(sent),
 		Stamps:    apitype.RestoredStamps{History: hex.EncodeToString(history[:]), DelayFrom: delayFrom, Sent: sent},
 	}
+}
+
+// withDiscards returns the event with the names of the emitters that have discarded it. Its copy gets a new sequence number,
+// so a replay at one of those would otherwise send it.
+func (c *Channel) withDiscards(d Delivery) *event.Event {
+	e := d.event
+
+	var names []string
+	for i := range c.Emitters {
+		em := &c.Emitters[i]
+		if c.machine.Discarded(em.EmitterRef, d.seq, e.Source, e.ID) || e.DiscardedBeforeRestore(em.Emitter) {
+			names = append(names, em.Emitter)
+		}
+	}
+
+	if len(names) > 0 {
+		e.Extensions = slices.Clone(e.Extensions)
+		e.SetOwn(event.ExtensionDiscarded, event.AddressedTo(names...))
+	}
+	return &e
 }
 
 func ownNumber(e *event.Event, extension string) (int64, bool) {
