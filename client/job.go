@@ -23,12 +23,23 @@ func (c *Client) MoveQueue(ctx context.Context, channel, emitter string, r apity
 	return out, err
 }
 
-// PreviewJob counts the events that StartJob would send.
+// PreviewJob counts the events that StartJob would send. A large count takes several requests.
 func (c *Client) PreviewJob(ctx context.Context, r apitype.JobRequest) (apitype.JobPreview, error) {
+	return c.WatchJobPreview(ctx, r, func(apitype.JobPreview) {})
+}
+
+// WatchJobPreview is PreviewJob, but also calls progress with the counts so far before each further request.
+func (c *Client) WatchJobPreview(ctx context.Context, r apitype.JobRequest, progress func(apitype.JobPreview)) (apitype.JobPreview, error) {
 	r.DryRun = true
-	var out apitype.JobPreview
-	err := c.change(ctx, http.MethodPost, path("jobs"), nil, r, &out)
-	return out, err
+	for {
+		var out apitype.JobPreview
+		if err := c.changeIdempotent(ctx, http.MethodPost, path("jobs"), nil, r, &out); err != nil || out.Next == "" {
+			return out, err
+		}
+
+		progress(out)
+		r.Cursor = out.Next
+	}
 }
 
 // Jobs returns the unfinished jobs and the latest finished ones, newest first.

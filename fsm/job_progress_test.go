@@ -138,3 +138,14 @@ func TestAFailedReplayBecomesTheCauseOfOnlyItsOwnLetters(t *testing.T) {
 	require.True(t, after[1].Rejected, "the 400 still stops scheduled replays")
 	require.Len(t, r.m.BatchLetters(e.EmitterRef, 2), 3)
 }
+
+func TestTheBoundForAJobCountsTheWholeBatchOfASelectedLetter(t *testing.T) {
+	r, e := withDeadBatch(t)
+	r.apply(claimOf(e, r.applyIntent(1), 2))
+	r.report(e, command.Outcome{First: 2, Last: 2, Kind: delivery.ReplayFailed, Fingerprint: 8})
+
+	for fingerprint, want := range map[delivery.Fingerprint]uint64{7: 3, 8: 3, 9: 0} {
+		j, _ := r.m.PlanJob(command.JobStart{EmitterRef: e.EmitterRef, Target: e.EmitterIndex, Group: command.Group{Fingerprint: fingerprint}})
+		require.Equal(t, want, r.m.MostSentBy(&j), fingerprint)
+	}
+}
