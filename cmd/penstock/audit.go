@@ -100,10 +100,14 @@ func newestAuditRecords(ctx context.Context, c *client.Client, query client.Audi
 	}
 }
 
-// abbreviateTargets abbreviates the targets of a record. It keeps the emitter beside the job or the first event.
+// abbreviateTargets abbreviates the targets of a record. It shows an emitter first, because the cell may be cut, and then the
+// job or the first event.
 func abbreviateTargets(targets []string) string {
 	if len(targets) == 2 {
-		return strings.Join(targets, " ")
+		if !strings.Contains(targets[0], "/") {
+			return targets[1] + " " + targets[0]
+		}
+		return targets[0] + " " + targets[1]
 	}
 
 	events := slices.DeleteFunc(slices.Clone(targets), func(t string) bool { return !strings.HasPrefix(t, audit.EventPrefix) })

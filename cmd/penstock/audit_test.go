@@ -72,6 +72,6 @@ func TestAuditShowsTheEmitterOfAJobAndOfAnActionByID(t *testing.T) {
 
 	code, out, errs := cli(t, f, "", "audit", "--result", "cancelled")
 	require.Zero(t, code, errs)
-	require.Regexp(t, `job.end +j1 c/a +cancelled`, out)
+	require.Regexp(t, `job.end +c/a j1 +cancelled`, out)
 	require.Regexp(t, `dlq.replay +c/a event:o-1 \+1 `, out)
 }
