@@ -212,7 +212,7 @@ func Judge(in Input) Summary {
 		checkLeaders, checkClusterTime, checkWindows, checkBudgets, checkReactions, checkLiveness,
 		checkSelection, checkAtMostOnce, checkJobs, checkPauses, checkAudit, checkIsolation, checkWaits, checkBounds, checkQueues,
 		checkTransforms, checkDelays, checkExpiry, checkRejections, checkExhausted, checkPurges, checkReminders, checkFollowers,
-		checkRecoveries, checkChanges,
+		checkRecoveries, checkChanges, checkDiscards,
 	}
 	if !in.Expect.Swarm {
 		checks = append(checks, checkVacuity)

@@ -127,6 +127,11 @@ func (e EmitterInfo) first(v *fate) ways {
 	return poisons
 }
 
+// everSelects reports whether the emitter has left out any events at some time.
+func (e EmitterInfo) everSelects() bool {
+	return slices.ContainsFunc(e.Selections, func(s Selection) bool { return s.Tenants != nil || s.Types != nil || s.None })
+}
+
 // posts reports whether a destination records the emitter's attempts.
 func (e EmitterInfo) posts() bool { return e.Kind != "file" }
 

@@ -3,6 +3,8 @@ package check
 import (
 	"math"
 	"time"
+
+	"penstock/jepsen/destination"
 )
 
 // DiscardCount is the number of discarded events that a ledger has shown for an emitter.
@@ -30,7 +32,7 @@ func (t Timing) expiryOf(v *fate) (earliest, latest int64) {
 }
 
 // checkExpiry verifies that no event is discarded before it has expired, and that no attempt begins well after all its
-// events have (P16). Operators must neither replay nor discard events at these emitters.
+// events have (P16). Operators must not discard events at these emitters, and checkDiscards judges the attempts of their jobs.
 func checkExpiry(in Input, f *facts) *Result {
 	r := newResult("expiry")
 	for _, e := range in.Emitters {
@@ -44,20 +46,29 @@ func checkExpiry(in Input, f *facts) *Result {
 
 func checkLateAttempts(r *Result, in Input, f *facts, e EmitterInfo) {
 	for _, a := range in.Attempts {
-		if a.Emitter != e.Name || len(a.Events) == 0 {
+		if a.Emitter != e.Name || len(a.Events) == 0 || in.mayBeCopy(a) {
 			continue
 		}
 		r.Numbers["attempts"]++
 
-		var expired int64
-		for _, event := range a.Events {
-			_, latest := e.Timing.expiryOf(f.fateOf(e.Channel, event))
-			expired = max(expired, latest)
-		}
-		if at := in.since(a.At); at-clockError(at)-int64(lateAfterExpiry) > expired {
-			r.fail("%s got %v at %v, although they had expired by %v", e.Name, a.Events, round(at), round(expired))
+		if expired, late := isLate(in, f, e, a); late {
+			r.fail("%s got %v at %v, although they had expired by %v", e.Name, a.Events, round(in.since(a.At)), round(expired))
 		}
 	}
+}
+
+// isLate reports whether an attempt began well after all its events had expired, and by when they had.
+func isLate(in Input, f *facts, e EmitterInfo, a destination.Attempt) (expired int64, late bool) {
+	if e.Timing.ExpireAfter == 0 {
+		return math.MaxInt64, false
+	}
+
+	for _, event := range a.Events {
+		_, latest := e.Timing.expiryOf(f.fateOf(e.Channel, event))
+		expired = max(expired, latest)
+	}
+	at := in.since(a.At)
+	return expired, at-clockError(at)-int64(lateAfterExpiry) > expired
 }
 
 // checkEarlyDiscards works with counts, because a ledger does not name events. An event that has vanished, and had not

@@ -66,6 +66,16 @@ func (in *Input) replayAllButLast(job history.Job) {
 	}}
 }
 
+// replayAfterAPurge records a range that has sent the first event, which the destination had not kept before a purge.
+func (in *Input) replayAfterAPurge() {
+	in.again(1, 200*second)
+	in.Attempts[0].Kept = false
+	in.Actions = []history.Action{
+		{Kind: history.DeliveredJob, From: 199 * second, To: 201 * second, Emitter: "hook", Receiver: "hook"},
+		{Kind: history.Purge, From: 100 * second, To: 101 * second, Emitter: "hook"},
+	}
+}
+
 // recoverOneOfTwo records a recovery whose replay has sent the first of two events, and has skipped the second.
 func (in *Input) recoverOneOfTwo() {
 	in.Recoveries = []Recovery{{
@@ -322,6 +332,24 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 			in.Actions = []history.Action{{Kind: history.Purge, Emitter: "hook", From: 100 * second, To: 101 * second}}
 			in.again(1, 200*second)
 		}, func(in *Input) { in.Actions[0].Type = "another" }},
+		"a purged event that a range sends, unless it asks for it": {"discards", "a job sent", (*Input).replayAfterAPurge,
+			func(in *Input) { in.Actions[0].IncludeCancelled = true }},
+		"a purged event that a range sends, unless it was delivered": {"discards", "a job sent", (*Input).replayAfterAPurge,
+			func(in *Input) { in.Attempts[0].Kept = true }},
+		"an expired event that a range sends": {"discards", "had expired", func(in *Input) {
+			in.replayAfterAPurge()
+			in.Actions = in.Actions[:1]
+			in.hook().Timing.ExpireAfter = 20 * time.Second
+		}, func(in *Input) { in.Actions[0].BelowLevel2 = true }},
+		"a discarded dead letter that is sent": {"discards", "discarded", func(in *Input) {
+			first := gather(in.Ops).due(in.hook().Channel)[0]
+			in.Actions = []history.Action{{Kind: history.Discard, Emitter: "hook", From: 100 * second, To: 101 * second, Letters: []string{first.Position}}}
+			in.again(1, 200*second)
+		}, func(in *Input) { in.Actions[0].To = math.MaxInt64 }},
+		"a range that leaves out fewer events than were discarded": {"discards", "left out fewer", func(in *Input) {
+			in.replayAllButLast(history.Job{Skipped: 1})
+			in.Actions[0].DiscardedBefore = 1
+		}, func(in *Input) { in.Actions[0].IncludeCancelled = true }},
 		"a batch that a purge has made smaller": {"purges", "but without", func(in *Input) {
 			in.Actions = []history.Action{{Kind: history.Purge, Emitter: "hook", From: 100 * second, To: 101 * second}}
 			in.again(1, second)

@@ -37,7 +37,7 @@ func checkJobs(in Input, f *facts) *Result {
 		}
 
 		missing := slices.DeleteFunc(owedBy(in, f, a), func(event string) bool { return arrived[event] })
-		excused := j.Failed + j.Gone + min(j.TooEarly, mayEndUnsent(in, f, a, missing)) + closedElsewhere(in, a)
+		excused := j.Failed + j.Gone + j.Discarded + min(j.TooEarly, mayEndUnsent(in, f, a, missing)) + closedElsewhere(in, a)
 		if j.State == "done" && len(missing) > excused {
 			r.fail("a %s for %s is done, but %d events have not arrived, such as %s: %+v", a.Kind, a.Receiver, len(missing), missing[0], *j)
 		}
@@ -49,8 +49,7 @@ func checkJobs(in Input, f *facts) *Result {
 // mayFail reports whether a job had a reason to count an event as failed.
 func mayFail(in Input, f *facts, job history.Action) bool {
 	e, _ := in.emitter(job.Receiver)
-	selects := slices.ContainsFunc(e.Selections, func(s Selection) bool { return s.Tenants != nil || s.Types != nil || s.None })
-	if selects || e.wasStrict() || rejectedSince(f, e.Name, job.From) {
+	if e.everSelects() || e.wasStrict() || rejectedSince(f, e.Name, job.From) {
 		return true
 	}
 	if job.Kind != history.DeliveredJob {
@@ -64,14 +63,18 @@ func mayFail(in Input, f *facts, job history.Action) bool {
 
 	// An event can only be behind a pending one with its key if it was resolved without a delivery.
 	resolvedUnsent := hasInvalid || in.purged(e.Name)+in.discarded(e.Name) > 0 || f.tries[e.Name].rejected > 0
-	return (hasInvalid && !job.Force) || (e.Ordered && resolvedUnsent)
+	resolvedUnsent = resolvedUnsent || e.Timing.ExpireAfter > 0
+
+	// The same goes for one that isn't due.
+	return (hasInvalid && !job.Force) || ((e.Ordered || e.Timing.Delays()) && resolvedUnsent)
 }
 
 // mayEndUnsent counts the events that need not arrive after a job has found them pending. They may have been dropped by an
-// operator or by an older filter, or have become dead letters. During a fault, they may also have arrived long before.
+// operator, or have expired or become dead letters. During a fault, they may also have arrived long before.
 func mayEndUnsent(in Input, f *facts, job history.Action, events []string) (n int) {
 	e, _ := in.emitter(job.Receiver)
-	if !in.Expect.Quiet || in.purged(e.Name)+in.discarded(e.Name) > 0 || overlaps(faultSpans(in, ""), job.From, job.From) {
+	mayDiscard := in.purged(e.Name)+in.discarded(e.Name) > 0 || e.Timing.ExpireAfter > 0
+	if !in.Expect.Quiet || mayDiscard || overlaps(faultSpans(in, ""), job.From, job.From) {
 		return len(events)
 	}
 

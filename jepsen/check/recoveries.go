@@ -20,6 +20,10 @@ type Recovery struct {
 	Job        history.Job // after its end
 	// Arrivals has the time at which each event first arrived after From, by id. It was read when nothing more was on its way.
 	Arrivals map[string]int64
+
+	// Unasked is an earlier job, if there was one, over Purged events that it did not ask for.
+	Unasked *history.Job
+	Purged  int
 }
 
 // RecoveredEvent is one event of a Recovery. They are listed in the order of the log.
@@ -73,6 +77,10 @@ func checkRecovery(r *Result, rec Recovery) {
 		default:
 			r.Numbers["arrived"]++
 		}
+	}
+
+	if j := rec.Unasked; j != nil && (j.Delivered > 0 || j.Discarded+j.Gone+j.Expired < rec.Purged) {
+		r.fail("a replay for %s has not left out its %d purged events: %+v", rec.Name, rec.Purged, *j)
 	}
 
 	switch j := rec.Job; {

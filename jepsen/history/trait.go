@@ -47,11 +47,18 @@ type Action struct {
 	Counted int64  `json:"counted,omitempty"`
 	Type    string `json:"type,omitempty"`
 	Kept    bool   `json:"kept,omitempty"`
-	// Letters has the positions of the dead letters that were open just before a job.
+	// Letters has the positions of the dead letters that were open just before a job, or that a discard by id has dropped.
 	Letters []string `json:"letters,omitempty"`
 	// Position is set if a job of delivered events selects only the event there.
 	Position string `json:"position,omitempty"`
 	Job      *Job   `json:"job,omitempty"` // as it was at the end of the run; nil if its start was not confirmed
+
+	// IncludeCancelled means that a job has asked for discarded events too.
+	IncludeCancelled bool `json:"include_cancelled,omitempty"`
+	// BelowLevel2 means that a job may have started before the cluster remembered its discards.
+	BelowLevel2 bool `json:"below_level_2,omitempty"`
+	// DiscardedBefore is the least that the receiver had discarded when a job started.
+	DiscardedBefore int `json:"discarded_before,omitempty"`
 }
 
 // ActionKind is the kind of an Action.
@@ -80,5 +87,6 @@ type Job struct {
 	TooEarly  int    `json:"too_early"`
 	Gone      int    `json:"gone"`
 	Pending   int    `json:"pending"`
-	Expired   int    `json:"expired,omitempty"` // an upper bound, which Total excludes
+	Expired   int    `json:"expired,omitempty"`   // an upper bound, which Total excludes
+	Discarded int    `json:"discarded,omitempty"` // a part of Skipped
 }

@@ -51,6 +51,16 @@ func (p plan) beginsPinned() bool {
 // pinned reports whether a node that starts now keeps the feature level from rising.
 func (r *run) pinned() bool { return r.plan.beginsPinned() && !r.unpinned.Load() }
 
+// remembersDiscards reports whether the cluster has certainly reached the level from which it remembers discarded events.
+func (a *action) remembersDiscards() bool {
+	const level = 2
+
+	ctx, cancel := context.WithTimeout(a.ctx, time.Second)
+	defer cancel()
+	s, err := a.leaderStatus(ctx)
+	return err == nil && s.FeatureLevel >= level
+}
+
 func unpin(a *action) {
 	ctx, cancel := context.WithTimeout(a.ctx, 100*time.Millisecond)
 	defer cancel()

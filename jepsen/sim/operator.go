@@ -34,19 +34,28 @@ var operatorActions = []kind{
 	{name: "diagnose", targets: anyEmitter, do: diagnose, harmless: true},
 	{name: "monitor", targets: anyEmitter, do: monitor, harmless: true},
 	{name: "job-letters", targets: replayable, do: replayLetters, harmless: true},
-	{name: "job-delivered", targets: replayable, do: replayDelivered, harmless: true},
+	{name: "job-delivered", targets: rangeReplayable, do: replayDelivered, harmless: true},
 	{name: "job-one-event", targets: replayable, do: replayOne, harmless: true},
 }
 
 func anyEmitter(p plan) []string { return p.emitters(func(channel, emitter) bool { return true }) }
 
+// takesReplays reports whether an emitter allows replays, and has a destination that records them.
+func (c channel) takesReplays(e emitter) bool {
+	return e.Kind != "file" && c.Semantics != "at-most-once"
+}
+
+// rangeReplayable also has the emitters with delays or expiry. A range without reschedule appends no copies there.
+func rangeReplayable(p plan) []string {
+	timed := p.emitters(func(c channel, e emitter) bool { return c.takesReplays(e) && (c.delays() || c.expires()) })
+	return append(replayable(p), slices.Repeat(timed, 3)...)
+}
+
 // replayable prefers the emitters that are likely to have dead letters. It leaves out the channels with delays, because
-// the checkers do not know the copies that such a replay appends. It leaves out those with expiry, because the checkers
-// could not tell an operator's replay or discard from a late attempt or an early expiry.
+// the checkers do not know the copies that the replay of a dead letter appends. It leaves out those with expiry, because the
+// checkers could not tell an operator's replay by id or discard from a late attempt or an early expiry.
 func replayable(p plan) []string {
-	may := func(c channel, e emitter) bool {
-		return e.Kind != "file" && c.Semantics != "at-most-once" && !c.delays() && !c.expires()
-	}
+	may := func(c channel, e emitter) bool { return c.takesReplays(e) && !c.delays() && !c.expires() }
 	likely := p.emitters(func(c channel, e emitter) bool { return may(c, e) && (c.Invalid || len(c.Troubles) > 0) })
 	return append(p.emitters(may), slices.Repeat(likely, 4)...)
 }

@@ -12,9 +12,22 @@ func purgeable(p plan) []string {
 	return p.emitters(func(c channel, _ emitter) bool { return !c.expires() })
 }
 
-func purgeAll(a *action) { a.purge("") }
+func purgeAll(a *action) {
+	a.purge("")
+	a.maybeReplayRange()
+}
 
-func purgeType(a *action) { a.pauseAnd(func() { a.purge(pick(a.dice, types...)) }) }
+func purgeType(a *action) {
+	a.pauseAnd(func() { a.purge(pick(a.dice, types...)) })
+	a.maybeReplayRange()
+}
+
+// maybeReplayRange often follows a purge with a replay, because two steps of a plan seldom meet at one emitter.
+func (a *action) maybeReplayRange() {
+	if c, i := a.channel(); c.takesReplays(c.Emitters[i]) && a.oneIn(2) {
+		replayDelivered(a)
+	}
+}
 
 // purge counts the target's pending events of a type, or all of them, and discards those a moment later.
 func (a *action) purge(eventType string) {

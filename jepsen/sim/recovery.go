@@ -156,24 +156,35 @@ func (r *recovery) widenOrderedFilter() bool {
 
 // widenDelayedFilter replays filtered events, of which the later ones are usually not due yet.
 func (r *recovery) widenDelayedFilter() bool {
+	// Below that level, nothing would show whether a producer has cancelled the filtered events, so the replay needs the flag.
+	remembers := r.remembersDiscards()
 	if !r.send(r.drawTraits(4, tenants)...) {
 		return false
 	}
 	time.Sleep(recoveryDelay)
 
 	r.evidence.Reschedule = !r.oneIn(3)
-	request := apitype.JobRequest{Kind: apitype.JobDelivered, FromIndex: 1, IncludeCancelled: true, Reschedule: r.evidence.Reschedule}
+	request := apitype.JobRequest{Kind: apitype.JobDelivered, FromIndex: 1, IncludeCancelled: !remembers, Reschedule: r.evidence.Reschedule}
 	return r.send(r.drawTraits(6, tenants[1:])...) && r.awaitPending(0) && r.correct() && r.replay(request) && r.awaitPending(0)
 }
 
-// replayPurged purges a queue twice, and replays its messages each time. The second range may begin after the oldest
+// replayPurged purges a queue twice, and asks for its messages each time. The second range may begin after the oldest
 // messages, which it must then recover from the copies that the first replay has made.
 func (r *recovery) replayPurged() bool {
+	remembers := r.remembersDiscards()
 	if !r.send(r.drawTraits(4, tenants)...) || !r.purgeQueue() {
 		return false
 	}
 
 	request := apitype.JobRequest{Kind: apitype.JobDelivered, FromIndex: 1}
+	if remembers {
+		if !r.replay(request) {
+			return false
+		}
+		r.evidence.Unasked, r.evidence.Purged = new(r.evidence.Job), len(r.evidence.Events)
+	}
+
+	request.IncludeCancelled = true
 	index, sent := r.sendAt(r.drawTraits(2, tenants))
 	if !sent || !r.replay(request) || !r.purgeQueue() {
 		return false

@@ -20,8 +20,9 @@ func (a *action) letters(state string) []client.DeadLetter {
 	return list
 }
 
-// someLetters returns the ids of up to 50 dead letters, and the number of their events.
-func (a *action) someLetters() (ids []string, events int, state string) {
+// someLetters returns the ids of up to 50 dead letters, their positions by id, and the number of their events.
+func (a *action) someLetters() (ids []string, positions map[string]string, events int, state string) {
+	positions = map[string]string{}
 	states := []string{"dead", "poison", "parked", "retrying"}
 	a.Shuffle(len(states), func(i, j int) { states[i], states[j] = states[j], states[i] })
 	states = append(some(a.dice, 2, "parked", "poison"), states...) // favour the rarer states
@@ -30,13 +31,14 @@ func (a *action) someLetters() (ids []string, events int, state string) {
 		list := some(a.dice, pick(a.dice, 1, 3), a.letters(state)...)
 		for _, d := range list[:min(len(list), 50)] {
 			ids = append(ids, d.ID)
+			positions[d.ID] = d.Position
 			events += max(d.Events, 1)
 		}
 		if ids != nil {
 			break
 		}
 	}
-	return ids, events, state
+	return ids, positions, events, state
 }
 
 // receiver picks the emitter that receives a replay, which is usually the target itself. to is empty in that case.
@@ -68,7 +70,7 @@ func (a *action) settle(record *history.Action, result apitype.ActionResult, err
 }
 
 func replayByID(a *action) {
-	ids, _, state := a.someLetters()
+	ids, _, _, state := a.someLetters()
 	if ids == nil {
 		return
 	}
@@ -83,7 +85,7 @@ func replayByID(a *action) {
 }
 
 func discard(a *action) {
-	ids, events, state := a.someLetters()
+	ids, positions, events, state := a.someLetters()
 	if ids == nil {
 		return
 	}
@@ -94,6 +96,12 @@ func discard(a *action) {
 	var result apitype.ActionResult
 	err := a.post(a.ctx, "/v1/dlq/discard", apitype.ActionRequest{IDs: ids, Reason: a.reason()}, &result)
 	a.settle(record, result, err, state)
+
+	for _, r := range result.Results {
+		if r.Status == "discarded" {
+			record.Letters = append(record.Letters, positions[r.ID])
+		}
+	}
 }
 
 func replayLetters(a *action) {
@@ -101,6 +109,7 @@ func replayLetters(a *action) {
 	request := apitype.JobRequest{Kind: apitype.JobDeadLetters, Force: a.oneIn(2)}
 	record.Receiver, request.To = a.receiver()
 	record.Force = request.Force
+	request.IncludeCancelled = request.To != "" && a.oneIn(4)
 	if request.To == "" {
 		letters := a.letters("dead")
 		if request.Force {
@@ -117,7 +126,13 @@ func replayLetters(a *action) {
 func replayDelivered(a *action) {
 	record := a.record(history.DeliveredJob)
 	record.Receiver, record.Force = a.Target, a.oneIn(2)
-	a.runJob(record, apitype.JobRequest{Kind: apitype.JobDelivered, FromIndex: 1, Force: record.Force, NewIDs: a.oneIn(2)})
+	a.runJob(record, apitype.JobRequest{
+		Kind:             apitype.JobDelivered,
+		FromIndex:        1,
+		Force:            record.Force,
+		NewIDs:           a.oneIn(2),
+		IncludeCancelled: a.oneIn(4),
+	})
 }
 
 // replayOne sends one event again that a search has listed as delivered. Earlier events may still be pending.
@@ -148,6 +163,10 @@ func (a *action) runJob(record *history.Action, request apitype.JobRequest) {
 	request.Emitter = a.Target
 	request.Reason = a.reason()
 	request.Rate = pick(a.dice, "", "100/s", slow, slow)
+
+	record.IncludeCancelled = request.IncludeCancelled
+	record.BelowLevel2 = !a.remembersDiscards()
+	record.DiscardedBefore = int(a.rowOf(a.ctx, record.Receiver).Discarded)
 
 	var job history.Job
 	if err := a.post(a.ctx, "/v1/jobs", request, &job); err != nil {
