@@ -204,15 +204,12 @@ var Table = []Limit{
 		Type:   "int",
 		Small:  []int64{1},
 		Beyond: "a job commits its progress early",
-		Probe: Probe{
-			Before: "if len(p.cmd.Resolved)+len(p.cmd.Filtered)+",
-			If:     "len(p.cmd.Resolved)+len(p.cmd.Filtered)+len(p.cmd.Rejected)+len(p.cmd.Blocked) >= commitItems",
-		},
+		Probe: Probe{Before: "if p.items() < commitItems {", If: "p.items() >= commitItems"},
 	},
 	{
 		Name:   "letterPage",
 		File:   "node/dispatch/job/letters.go",
-		Type:   "int",
+		Type:   "uint64",
 		Small:  []int64{1, 3},
 		Beyond: "a job reads several pages of dead letters",
 		Probe:  Probe{Before: "for i := range page {", If: "more"},
