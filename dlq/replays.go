@@ -2,6 +2,7 @@ package dlq
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 )
@@ -28,8 +29,8 @@ func (v *Volume) RewritePause() time.Duration {
 }
 
 // NoteReplays adds failed replays, or further failures of parked events, to their records. Every reader sees them at once, but the
-// files follow only in a later Maintain, in Close, or when too many have collected. A crash or a failed write loses their
-// responses. The replicated state has the rest.
+// files follow only in a later Maintain, in Close, or when too many have collected. A failed write loses their responses, and so
+// does a crash before SaveReplays. The replicated state has the rest.
 func (v *Volume) NoteReplays(ctx context.Context, failed []Change) error {
 	if len(failed) == 0 {
 		return nil
@@ -40,6 +41,7 @@ func (v *Volume) NoteReplays(ctx context.Context, failed []Change) error {
 		v.replaysSince = v.cfg.Now()
 	}
 	v.replays = append(v.replays, failed...)
+	v.replaysUnsaved = true
 	full := len(v.replays) >= maxUnwrittenReplays
 	v.mu.Unlock()
 
@@ -91,6 +93,10 @@ func (v *Volume) writeReplays(ctx context.Context) error {
 	defer v.mu.Unlock()
 	v.replays = slices.Delete(v.replays, 0, len(replays))
 	v.replaysSince = v.cfg.Now()
+	v.replaysUnsaved = true
+	if v.hasNoted && v.usable() == nil {
+		err = errors.Join(err, v.saveReplays())
+	}
 	return err
 }
 

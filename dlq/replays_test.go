@@ -2,12 +2,14 @@ package dlq
 
 import (
 	"bytes"
+	"io/fs"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/internal/testkit/frozen"
 	"penstock/internal/vfs/memfs"
 )
 
@@ -66,4 +68,29 @@ func TestFailedReplaysAreWrittenAtTheirLimitAndAtClose(t *testing.T) {
 	require.NoError(t, v.NoteReplays(t.Context(), []Change{failedReplay(id, 9)}))
 	require.NoError(t, v.Close())
 	require.Equal(t, 9, writtenReplays(t, open(t, fsys)))
+}
+
+func TestSavedReplaysSurviveACrashButNotTheirRecords(t *testing.T) {
+	fsys := memfs.New()
+	v := open(t, fsys)
+	require.NoError(t, v.Append(t.Context(), records(1, 2)))
+	require.NoError(t, v.NoteReplays(t.Context(), []Change{failedReplay(record(1).ID, 2), failedReplay(record(2).ID, 2)}))
+	require.NoError(t, v.SaveReplays())
+	frozen.Equal(t, "testdata/format/v1/NOTED", []byte(readFile(t, fsys, notedName)))
+	want := latestRecords(t, v)
+
+	// Giving up the lock without Close is what a kill does.
+	require.NoError(t, v.unlock())
+	v.lock, v.replays = nil, nil
+	v = open(t, fsys)
+	require.Equal(t, want, latestRecords(t, v))
+
+	require.NoError(t, v.Update(t.Context(), resolved(1)))
+	require.NoError(t, v.SaveReplays())
+	require.NotContains(t, readFile(t, fsys, notedName), record(1).ID)
+
+	require.NoError(t, v.Close())
+	_, err := fsys.Stat(v.path(notedName))
+	require.ErrorIs(t, err, fs.ErrNotExist)
+	require.Equal(t, want[record(2).ID], latestRecords(t, open(t, fsys))[record(2).ID])
 }

@@ -98,7 +98,7 @@ func isLeftover(name string) bool {
 		return false
 	}
 	_, sealed := sealedNumber(base)
-	return sealed || base == activeName || base == identityName
+	return sealed || base == activeName || base == identityName || base == notedName
 }
 
 // moveAside renames any foreign file or directory that has a name the volume needs. A directory would block the
@@ -123,5 +123,5 @@ func (v *Volume) moveAside(name string) error {
 // isOurs reports whether the name is reserved for the volume's files.
 func isOurs(name string) bool {
 	_, sealed := sealedNumber(name)
-	return sealed || isLeftover(name) || name == activeName || name == quarantineName
+	return sealed || isLeftover(name) || name == activeName || name == quarantineName || name == notedName
 }

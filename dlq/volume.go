@@ -93,6 +93,9 @@ type Volume struct {
 	replaysSince time.Time      // when the oldest of them was noted
 	replaysMu    waitlock.Mutex // is held while they are written, and taken before mu
 
+	hasNoted       bool // the file notedName may exist
+	replaysUnsaved bool // replays differs from that file
+
 	// mergeMu keeps a record from being added or handed over while another one of its id is merged. It is taken first.
 	mergeMu waitlock.Mutex
 }
@@ -165,7 +168,10 @@ func (v *Volume) open() (err error) {
 	if err := v.checkIdentity(); err != nil {
 		return err
 	}
-	return v.recover()
+	if err := v.recover(); err != nil {
+		return err
+	}
+	return v.restoreReplays()
 }
 
 // checkDirectory opens the volume again, with a new lock, if its directory was moved, removed or emptied.

@@ -111,7 +111,8 @@ func (s *state) raiseFeature(f command.Feature) (command.PlainResult, error) {
 	return command.PlainResult{Status: command.OK}, nil
 }
 
-// RecordsParked reports whether every node can read the records of parked events, so that owners may write them.
+// RecordsParked reports whether every node knows the records of parked events and the file of noted replays, so that owners
+// may write them.
 func (m *Machine) RecordsParked() bool { return m.Feature() >= secondLevel }
 
 // Feature returns the feature level of the cluster.
