@@ -30,8 +30,8 @@ var mayDiffer = regexp.MustCompile(strings.Join([]string{
 	`^parked letter .*/failures$`,
 }, "|"))
 
-// responsesOf matches the paths of the destination's responses to a channel's dead letters. They are lost when the emitter
-// gets another owner, which rebuilds the records from the log.
+// responsesOf matches the paths of the destination's responses to a channel's dead letters. A backup doesn't have them, and a
+// node of 0.3.0 prunes them when their emitter moves.
 func responsesOf(channel string) *regexp.Regexp {
 	return regexp.MustCompile(`^(export|dead letter) of ` + channel + `/(.*/)?(cause|crc|firstFailedAt|attempts|failures)$`)
 }
@@ -192,9 +192,24 @@ func (u *upgrade) compareWith(before recording) error {
 	return nil
 }
 
-// keepsResponses reports whether the first emitter of a channel still has the owner that wrote its dead letters.
+// keepsResponses reports whether nothing can have removed the responses to a channel's dead letters.
 func (u *upgrade) keepsResponses(channel string) bool {
-	return !u.isRestored && u.ledgerOf(channel).Emitters[0].Epoch == u.firstEpochs[channel]
+	u.noteMoves()
+	return !u.isRestored && !u.mayBePruned[channel]
+}
+
+// noteMoves marks the channels whose first emitter has moved while a node runs 0.3.0. Call it before such a node stops.
+func (u *upgrade) noteMoves() {
+	runsPrevious := func(p *process) bool { return p.Binary == u.previous.path }
+	if u.previous.level > 1 || !slices.ContainsFunc(u.nodes, runsPrevious) {
+		return
+	}
+
+	for channel, first := range u.firstEpochs {
+		if !u.mayBePruned[channel] && u.ledgerOf(channel).Emitters[0].Epoch != first {
+			u.mayBePruned[channel] = true
+		}
+	}
 }
 
 // differences describes each value of before that after lacks or has changed.

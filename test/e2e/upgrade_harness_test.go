@@ -54,6 +54,7 @@ type upgrade struct {
 	finishers    []func()        // one for each piece of work that was left behind
 	watched      []watched
 	firstEpochs  map[string]uint64 // by channel, the epoch of its first emitter before any event was sent
+	mayBePruned  map[string]bool   // by channel; see noteMoves
 
 	isRestored bool
 	rounds     int // of everyday requests
@@ -80,6 +81,7 @@ func startUpgradeBetween(t *testing.T, previous, next string) *upgrade {
 		channelFiles: t.TempDir(),
 		paused:       map[string]bool{},
 		firstEpochs:  map[string]uint64{},
+		mayBePruned:  map[string]bool{},
 	}
 	u.layOutCluster()
 	u.startAll(u.previous)
@@ -119,6 +121,7 @@ func (u *upgrade) awaitReady() {
 
 // restart is one step of a rolling upgrade. Under load, the node misses some events while it is away.
 func (u *upgrade) restart(p *process, b build, env ...string) {
+	u.noteMoves()
 	require.Zero(u.t, p.Terminate())
 	u.awaitTraffic()
 	u.start(p, b, env...)
@@ -126,6 +129,7 @@ func (u *upgrade) restart(p *process, b build, env ...string) {
 }
 
 func (u *upgrade) stopAll() {
+	u.noteMoves()
 	for _, p := range u.nodes {
 		p.Signal(syscall.SIGTERM)
 	}
@@ -137,6 +141,7 @@ func (u *upgrade) stopAll() {
 }
 
 func (u *upgrade) killAll() {
+	u.noteMoves()
 	for _, p := range u.nodes {
 		p.Kill()
 	}

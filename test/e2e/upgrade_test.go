@@ -28,6 +28,7 @@ func TestUpgradeOneNodeAtATimeUnderLoad(t *testing.T) {
 	u := startUpgrade(t)
 	n1, n2, n3 := u.nodes[0], u.nodes[1], u.nodes[2]
 	u.leaveWork("before")
+	endJob := u.startLongJob()
 	before := u.record()
 	u.startLoad()
 
@@ -57,6 +58,7 @@ func TestUpgradeOneNodeAtATimeUnderLoad(t *testing.T) {
 	u.awaitLevel(u.next.level)
 
 	u.stopLoad()
+	endJob()
 	u.checkUnchanged(before)
 	u.finishWork()
 }
@@ -65,6 +67,7 @@ func TestUpgradeOneNodeAtATimeUnderLoad(t *testing.T) {
 func TestUpgradeAfterAKillOfAllNodes(t *testing.T) {
 	u := startUpgrade(t)
 	u.leaveWork("before")
+	endJob := u.startLongJob()
 	before := u.record()
 
 	// With its snapshot, one node keeps the state that the release has computed, which the others must match.
@@ -74,6 +77,7 @@ func TestUpgradeAfterAKillOfAllNodes(t *testing.T) {
 	u.awaitLevel(u.next.level)
 
 	u.checkUnchanged(before)
+	endJob()
 	u.checkPreviousReleaseIsRefused()
 	u.finishWork()
 }

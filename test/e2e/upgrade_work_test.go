@@ -444,3 +444,30 @@ func leaveRunningJob(u *upgrade, channel string) (finish func()) {
 		require.ElementsMatch(u.t, sequence(0, total), u.destination.numbers(hook))
 	}
 }
+
+// startLongJob starts a job that outlasts any test. The function that it returns checks that the job is still sending and has
+// left nothing out, and cancels it.
+func (u *upgrade) startLongJob() (end func()) {
+	const total, perRequest, rate = 4000, 500, "2/s"
+	const channel, hook = "long-job", "long-job/hook"
+
+	u.apply(channel, unordered, u.webhook(hook, ""))
+	for first := 0; first < total; first += perRequest {
+		u.send(channel, numbered(first, first+perRequest))
+	}
+	u.awaitLedger(hook, apitype.LedgerRow{Delivered: total})
+
+	u.destination.forget(hook)
+	id := u.startJob(hook, apitype.JobRequest{Kind: apitype.JobDelivered, FromIndex: 1, Rate: rate})
+	u.awaitJob(id, "the first progress", func(j apitype.Job) bool { return j.Delivered > 0 })
+
+	return func() {
+		soFar := uint64(len(u.destination.numbers(hook)))
+		u.awaitJob(id, "further progress", func(j apitype.Job) bool { return j.State == "running" && j.Delivered > soFar })
+
+		u.controlJob(id, "cancel")
+		job := u.awaitJob(id, "the end", func(j apitype.Job) bool { return j.EndedAt != "" })
+		require.Zero(u.t, job.Failed+job.Skipped+job.Gone, "%+v", job)
+		require.Subset(u.t, u.destination.numbers(hook), sequence(0, int(job.Delivered)))
+	}
+}
