@@ -101,3 +101,25 @@ func TestForgottenResponsesLeaveTheFilesAtOnce(t *testing.T) {
 	require.Equal(t, []string{"", "", "about the rest"}, responses)
 	require.NotContains(t, readFile(t, fsys, sealedName(1)), "<later>")
 }
+
+func TestAVolumeKnowsItsEmittersAfterAStartARewriteAndAMerge(t *testing.T) {
+	fsys := memfs.New()
+	all := records(1, 3)
+	all[1].EmitterIndex++
+	want := []delivery.EmitterRef{all[0].EmitterRef, all[1].EmitterRef}
+
+	// Each start seals a file.
+	for i := range all {
+		v := open(t, fsys)
+		require.NoError(t, v.Append(t.Context(), all[i:i+1]))
+		require.NoError(t, v.Close())
+	}
+	v := open(t, fsys)
+	require.Equal(t, want, v.Emitters())
+
+	require.NoError(t, v.compact())
+	require.Equal(t, want, v.Emitters())
+
+	require.NoError(t, v.Update(t.Context(), resolved(2)))
+	require.Equal(t, want[:1], v.Emitters())
+}

@@ -148,7 +148,7 @@ func (v *Volume) scrub(number uint64, name, target string) (segment, error) {
 func scanLine(line []byte) (Record, error) {
 	if id, state, ok := headOf(line); ok && checkLine(line) == nil {
 		if at := timeOf(line); !at.IsZero() {
-			return Record{ID: string(id), State: state, At: at}, nil
+			return Record{ID: string(id), State: state, At: at, EmitterRef: emitterOf(line)}, nil
 		}
 	}
 	return ParseLine(line)
