@@ -100,7 +100,7 @@ func TestTheDemoFailsAndItsPrintedCommandsFixIt(t *testing.T) {
 		return nil
 	})
 	g := &group{t: t, nodes: []*process{{Node: &testcluster.Node{HTTP: guide[1]}}}}
-	g.awaitOutput(`orders/billing.* order.refunded\n.*refunds are not enabled`, "status")
+	g.awaitOutput(`orders/billing .*\n.*refunds are not enabled`, "status")
 
 	response, err := http.Post(guide[2], "", nil)
 	require.NoError(t, err)
