@@ -27,13 +27,15 @@ type Turn struct {
 	batch  *emit.Batch
 	lanes  []uint64
 	behind []*Turn
+	after  []*Turn // of other lanes; it waits for them, but they can't block it
 	done   chan struct{}
 	// blocker describes the undelivered batch that stops later turns, or is "". It is final once done is closed.
 	blocker string
 }
 
-// Queue gives b the next turn in its lanes. Call it in log order. b needs its order keys, but no payload yet.
-func (p *Replay) Queue(b *emit.Batch) *Turn {
+// Queue gives b the next turn in its lanes. Call it in log order. b needs its order keys, but no payload yet. The turn also
+// waits for the present turns of the other lanes, whatever becomes of those.
+func (p *Replay) Queue(b *emit.Batch, otherLanes ...uint64) *Turn {
 	t := &Turn{replay: p, batch: b, done: make(chan struct{})}
 	o := p.order
 	if len(b.Deliveries) > 0 {
@@ -44,6 +46,12 @@ func (p *Replay) Queue(b *emit.Batch) *Turn {
 	defer o.mu.Unlock()
 	if o.newest == nil {
 		o.newest = map[uint64]*Turn{}
+	}
+
+	for _, lane := range otherLanes {
+		if before := o.newest[lane]; before != nil {
+			t.after = append(t.after, before)
+		}
 	}
 
 	for _, lane := range t.lanes {
@@ -62,7 +70,10 @@ func (t *Turn) wait(ctx context.Context) error {
 		<-before.done
 		t.blocker = cmp.Or(t.blocker, before.blocker)
 	}
-	t.behind = nil
+	for _, before := range t.after {
+		<-before.done
+	}
+	t.behind, t.after = nil, nil
 	t.blocker = cmp.Or(t.blocker, t.replay.blockerOf(t.lanes))
 
 	switch {

@@ -228,3 +228,18 @@ func TestTheReplayOfAGroupSendsAPluginOnlyThatPartOfABatch(t *testing.T) {
 		})
 	}
 }
+
+func TestAKeyIsNotBlockedBeforeItsEarlierEventsAreSent(t *testing.T) {
+	inVirtualTime(t, spec.OrderKey, 1, func(t *testing.T, h *harness) {
+		// The third event fails without an attempt, because the second is pending.
+		h.sendWithKeys("a", "a", "a")
+		h.resolve(1, 3)
+		h.reject(1, unavailable)
+		h.start(command.JobStart{FromLog: true}, "e")
+		h.runFor(time.Second)
+
+		h.reject(0, emit.Result{})
+		h.finish(1, 1, 0, 0)
+		require.Equal(t, []uint64{1}, h.seqs())
+	})
+}
