@@ -53,14 +53,16 @@ func DeadLetters(final *check.Final, fsys vfs.FS, node, dir string) error {
 		for text := range bytes.Lines(data) {
 			d := check.DeadRecord{Node: node, File: name}
 			var line struct {
-				ID, Emitter string
-				Event       struct{ ID, Source string }
-				Data        json.RawMessage
+				ID, Emitter, State string
+				Event              struct{ ID, Source string }
+				Data               json.RawMessage
 			}
 			if err := json.Unmarshal(text, &line); err != nil {
 				d.Torn = true
 			} else if line.Event.ID == "" {
 				continue // a header line
+			} else if line.State == "parked" {
+				continue // The event is still pending, so its record must not excuse a missing delivery.
 			}
 
 			d.ID = line.ID
