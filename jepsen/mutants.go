@@ -66,7 +66,7 @@ func hunted() []mutant.Name {
 		"transform-no-verdict", "delays-forgotten", "cancel-not-committed", "classify-ignored",
 		"expiry-forgotten", "expiry-ignores-delay", "base-sent-as-entry", "snapshot-rows-unchecked", "outcomes-cut",
 		"history-not-copied", "new-voter-rejected", "later-term-starves", "stored-type-judged", "range-ends-at-pending",
-		"outdated-runner-fed", "outdated-runner-replays", "discards-forgotten",
+		"outdated-runner-fed", "outdated-runner-replays", "discards-forgotten", "steps-in-order",
 	}
 	return slices.DeleteFunc(mutant.All(), func(name mutant.Name) bool { return slices.Contains(simulatorOnly, name) })
 }

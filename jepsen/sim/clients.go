@@ -52,6 +52,9 @@ func (p plan) specs() map[string]string {
 		if s.isRecovery() {
 			specs[s.Target] = string(recoverySpec(recoveryOf(s), false))
 		}
+		if s.Kind == incidentName {
+			specs[incidentName] = string(incidentChannelOf(s).spec())
+		}
 		if s.Kind == changesName {
 			specs[changesName] = string(changesChannel(s).spec(p))
 		}

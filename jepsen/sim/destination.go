@@ -62,10 +62,12 @@ type destinations struct {
 	tries    map[string]int         // by emitter and event
 	marks    map[string]mark        // by sink
 	small    *smallReceiver         // if set, it serves the first emitter of the progress channel
+
+	incident *incidentDestination
 }
 
 func newDestinations(r *run) *destinations {
-	return &destinations{run: r, outages: map[string][]*reaction{}, tries: map[string]int{}, marks: map[string]mark{}}
+	return &destinations{run: r, outages: map[string][]*reaction{}, tries: map[string]int{}, marks: map[string]mark{}, incident: newIncidentDestination()}
 }
 
 func (d *destinations) locked(f func()) {
@@ -193,6 +195,11 @@ func (d *destinations) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 	if own := req.Header.Get("Ce-Traceparent"); own != "" && req.Header.Get("Traceparent") != own {
 		d.run.violation(a.From, "a webhook of %s lacks the trace context of its event", a.Emitter)
+	}
+
+	if a.Emitter == incidentName {
+		d.incident.serve(w, req, events)
+		return
 	}
 
 	d.mu.Lock()

@@ -68,6 +68,7 @@ type operator struct {
 	actions   []*history.Action
 	recovered []check.Recovery
 	changed   *check.Changes
+	incident  *incident // once its events have failed
 	busy      map[string]bool
 }
 

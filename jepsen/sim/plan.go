@@ -153,6 +153,7 @@ func drawPlan(seed uint64) plan {
 	}
 	p.drawRecoveries()
 	p.drawChanges()
+	p.drawIncident()
 	p.Limits = limit.Draw(d.Rand)
 	return p
 }

@@ -147,6 +147,7 @@ func (r *run) play() check.Input {
 		r.correctClocks()
 		r.takeFirstSteps()
 		r.underLoad()
+		r.checkResponses()
 		r.resolve()
 		r.readAll()
 		r.backups.check()

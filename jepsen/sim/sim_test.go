@@ -158,6 +158,13 @@ func TestAChangeIsInForceWhenItReturns(t *testing.T) {
 	require.Subset(t, r.Passed, map[string]int{"changes": 1})
 }
 
+func TestAnIncidentIsHandledByItsGroups(t *testing.T) {
+	p := small(step{Kind: incidentName, Target: incidentName, Seed: 1})
+	p.Nodes = 1
+
+	require.Subset(t, passes(t, p).Steps, map[string]int{incidentName: 1})
+}
+
 func TestAClusterKeepsItsBatchesWhileATransformBreaksAndIsFixed(t *testing.T) {
 	systems.Only(t)
 	p := small(
