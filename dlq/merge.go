@@ -94,15 +94,17 @@ func merged(a, b Record) Record {
 		r.Cause = other.Cause
 	}
 
+	// A rebuilt record knows the latest failure without listing it.
+	if other.AttemptCount > r.AttemptCount && other.LastFailedAt.After(r.LastFailedAt) {
+		r.LastFailedAt = other.LastFailedAt
+		r.Class, r.Status, r.Reason = other.Class, other.Status, other.Reason
+	}
+
 	replays := max(r.RedeliveryCount, other.RedeliveryCount)
 	r.countReplays(replays)
 	other.countReplays(replays)
 	r.AttemptCount = max(r.AttemptCount, other.AttemptCount)
 	r.FirstFailedAt = oldest(r.FirstFailedAt, other.FirstFailedAt)
-	if other.LastFailedAt.After(r.LastFailedAt) {
-		r.LastFailedAt = other.LastFailedAt
-		r.Class, r.Status, r.Reason = other.Class, other.Status, other.Reason
-	}
 
 	r.Attempts = slices.Clone(r.Attempts)
 	for _, attempt := range other.Attempts {

@@ -123,3 +123,26 @@ func TestAVolumeKnowsItsEmittersAfterAStartARewriteAndAMerge(t *testing.T) {
 	require.NoError(t, v.Update(t.Context(), resolved(2)))
 	require.Equal(t, want[:1], v.Emitters())
 }
+
+func TestResponsesAreForgottenInAFullVolumeToo(t *testing.T) {
+	v := open(t, memfs.New())
+	require.NoError(t, v.Append(t.Context(), records(1, 1)))
+	v.cfg.MaxBytes = 1
+
+	latest := attemptAfter(time.Hour, 400, "about the rest")
+	require.NoError(t, v.NoteReplays(t.Context(), []Change{{ID: record(1).ID, Attempt: &latest, ForgetResponses: true}}))
+
+	_, responses := responsesIn(t, v, record(1).ID)
+	require.Equal(t, []string{"", ""}, responses)
+}
+
+func TestARebuiltRecordAddsOnlyAFailureThatTheOriginalHasMissed(t *testing.T) {
+	original := record(1)
+	rebuilt := original
+	rebuilt.Cause, rebuilt.Attempts = CauseRebuilt, nil
+	rebuilt.LastFailedAt, rebuilt.Status = startTime.Add(time.Hour), 402
+	require.Equal(t, original, merged(rebuilt, original))
+
+	rebuilt.countReplays(original.RedeliveryCount + 1)
+	require.Equal(t, 402, merged(rebuilt, original).Status)
+}
