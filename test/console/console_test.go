@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -168,6 +169,9 @@ func (s *story) hostileText(t *testing.T) {
 		b.open(s.home + page)
 		check(hostileShown)
 	}
+
+	// The list of jobs shows the type only if the replay has selected by it.
+	b.open(s.home + "dead-letters?channel=evil&type=" + url.QueryEscape(hostile))
 	b.fill("#reason", hostile)
 	b.click("#group", "Replay 1")
 	check("0 delivered, 1 failed")
