@@ -180,3 +180,18 @@ func TestSalvageMakesOneCopyOfAnEventForAllItsEmitters(t *testing.T) {
 	}))
 	require.Equal(t, [][]string{{"some", "all"}, {"all"}}, addressees)
 }
+
+func TestACopyNamesTheEmittersThatHadDiscardedItsEvent(t *testing.T) {
+	h := newHistory(t, `{"emitters": [`+hook("purged", "")+`,`+hook("kept", "")+`]}`)
+	h.commit(command.Feature{Level: fsm.FeatureLevel}, h.request("a"))
+	h.commit(command.Purge{EmitterRef: h.machine.Emitters()[0].EmitterRef, Last: 1}, h.request("b"))
+	require.NoError(t, h.choose("c"))
+
+	discarded := map[string][2]bool{}
+	require.NoError(t, h.Copies(t.Context(), func(c apitype.RestoredEvent) error {
+		e, err := event.DecodeRecord(c.Event)
+		discarded[e.ID] = [2]bool{e.DiscardedBeforeRestore("purged"), e.DiscardedBeforeRestore("kept")}
+		return err
+	}))
+	require.Equal(t, map[string][2]bool{"a": {true, false}, "b": {}}, discarded)
+}
