@@ -204,7 +204,7 @@ var Table = []Limit{
 		Type:   "int",
 		Small:  []int64{1},
 		Beyond: "a job commits its progress early",
-		Probe: Probe{Before: "if p.items() < commitItems {", If: "p.items() >= commitItems"},
+		Probe:  Probe{Before: "if p.items() < commitItems {", If: "p.items() >= commitItems"},
 	},
 	{
 		Name:   "letterPage",
