@@ -30,6 +30,7 @@ type mailer struct {
 
 const (
 	hangs   = 0
+	slowOK  = 1 // accepts the request after 3 seconds
 	inPairs = `"batch":{"events":2,"linger":"1m"},`
 )
 
@@ -49,6 +50,9 @@ func (m *mailer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch status := int(m.status.Load()); status {
 	case hangs:
 		<-r.Context().Done()
+	case slowOK:
+		time.Sleep(3 * time.Second)
+		fallthrough
 	case http.StatusOK:
 		m.mu.Lock()
 		defer m.mu.Unlock()
@@ -139,6 +143,52 @@ func TestAPurgeWithoutASelectionNeedsNoPauseAndSparesLaterEvents(t *testing.T) {
 		m.requirePurge(params{"cursor": counted.Start}, 4, 0)
 		m.requirePurge(params{"cursor": counted.Start}, 0, 0)
 		m.requireFinally("r5")
+	})
+}
+
+func TestAPurgeCountsTheEventsThatWereArrivingAsDelivered(t *testing.T) {
+	for _, paused := range []bool{false, true} {
+		t.Run(fmt.Sprint("paused=", paused), func(t *testing.T) {
+			withMailer(t, 3, "none", `"concurrency":2,`, func(t *testing.T, m *mailer) {
+				m.status.Store(slowOK)
+				m.post("p1", "p2", "p3", "p4", "p5")
+				if paused {
+					m.pause()
+				}
+
+				purged := m.purge(params{})
+				require.EqualValues(t, 3, purged.Discarded)
+				require.Empty(t, purged.Warnings)
+				require.EqualValues(t, 2, m.ledger("c")[1].Delivered)
+
+				m.post("r6")
+				m.requireFinally("p1", "p2", "r6")
+			})
+		})
+	}
+}
+
+func TestAPurgeReportsTheAttemptsThatItCannotWaitFor(t *testing.T) {
+	withMailer(t, 1, "none", `"concurrency":2,`, func(t *testing.T, m *mailer) {
+		m.status.Store(hangs)
+		m.post("p1", "p2", "p3")
+
+		purged := m.purge(params{})
+		require.EqualValues(t, 3, purged.Discarded)
+		require.EqualValues(t, 2, purged.InFlight)
+		require.Equal(t, []string{"2 of the discarded events may have arrived, because their attempts were still running"}, purged.Warnings)
+		m.requireFinally()
+	})
+}
+
+func TestAnEmitterGoesOnAfterAPurgeThatHadNothingLeftToDiscard(t *testing.T) {
+	withMailer(t, 1, "none", `"concurrency":1,`, func(t *testing.T, m *mailer) {
+		m.status.Store(slowOK)
+		m.post("p1")
+		m.requirePurge(params{}, 0, 0)
+
+		m.post("r2")
+		m.requireFinally("p1", "r2")
 	})
 }
 

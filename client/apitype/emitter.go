@@ -151,11 +151,13 @@ type Purged struct {
 	// Kept counts the matching events that stay pending, because they share a batch with other events and that batch may
 	// have been sent.
 	Kept uint64 `json:"kept"`
+	// InFlight counts those of Discarded that may have arrived, because their attempts didn't end while the purge waited.
+	InFlight uint64 `json:"in_flight,omitempty"`
 	// Next is the cursor of the next step. The last step has none.
 	Next string `json:"next,omitempty"`
 	// Start is the cursor that covers the same events again from the beginning, for example after a dry run.
 	Start string `json:"start,omitempty"`
-	// Warnings name the dead letters and jobs that a purge leaves alone, each with the command for it.
+	// Warnings name the attempts, dead letters and jobs that may still reach the destination.
 	Warnings []string `json:"warnings,omitempty"`
 }
 

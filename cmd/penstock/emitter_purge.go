@@ -18,7 +18,8 @@ func (a *app) emitterPurgeCommand() *cobra.Command {
 	var flags apitype.PurgeRequest
 	c := a.singleEmitterCommand("purge", "Discard an emitter's pending events permanently",
 		`Discard an emitter's pending events, whether they are waiting, retrying, parked, leased or delayed. The ledger counts them
-as discarded. Other emitters, dead letters and jobs are left alone, and attempts that are already running may still arrive.
+as discarded. Other emitters, dead letters and jobs are left alone. The purge first waits a few seconds for running attempts,
+and says how many events may have arrived because theirs took longer.
 
 The command counts the events and asks for confirmation, or requires --yes in a script. Events that arrive after the count
 are kept. To select events with --type, --since or --until, pause the emitter first.

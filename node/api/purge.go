@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"net/http"
+	"strings"
 
 	"penstock/client/apitype"
 	"penstock/fsm"
@@ -32,13 +33,14 @@ func (a statusAPI) purgeEmitter(r *http.Request, in body[apitype.PurgeRequest]) 
 	e, action := step.emitter, step.action
 
 	result := pending.PurgeResult{Next: step.Last + 1}
+	var running runningAttempts
 	switch {
 	case req.PendingSelector != apitype.PendingSelector{}:
 		result, prob = a.purgeSelected(ctx, action, e, step.Bulk, selectorText(req.PendingSelector))
 	case req.DryRun:
 		result.Discarded = a.pendingUpTo(e, step.Last)
 	default:
-		result.PurgeCounts, prob = a.purgeAll(ctx, action, e, step.Last)
+		result.PurgeCounts, running, prob = a.purgeAll(ctx, action, e, step.Last)
 		if result.Kept > 0 && e.Paused {
 			// The owner may know that the last batch was never sent. If it can't be asked, the events are reported as kept.
 			rest, _ := a.purgeSelected(ctx, action, e, step.Bulk, "the last batch")
@@ -53,9 +55,10 @@ func (a statusAPI) purgeEmitter(r *http.Request, in body[apitype.PurgeRequest]) 
 	return apitype.Purged{
 		Discarded: result.Discarded,
 		Kept:      result.Kept,
+		InFlight:  running.events,
 		Next:      step.cursorAt(result.Next),
 		Start:     step.cursorAt(0),
-		Warnings:  a.leftByPurge(e, req.PendingSelector),
+		Warnings:  append(running.warnings(), a.leftByPurge(e, req.PendingSelector)...),
 	}, nil
 }
 
@@ -72,30 +75,63 @@ func (a statusAPI) pendingUpTo(e fsm.EmitterInfo, last uint64) uint64 {
 	}
 }
 
-// purgeAll discards the pending events up to last. It needs no owner. e must come from a linearizable read.
-func (a *backend) purgeAll(ctx context.Context, action audit.Action, e fsm.EmitterInfo, last uint64) (counts command.PurgeCounts, prob *problem) {
+// runningAttempts says which discarded events may have arrived all the same.
+type runningAttempts struct {
+	events  uint64
+	unknown bool // the owner didn't say
+}
+
+func (r runningAttempts) warnings() []string {
+	switch {
+	case r.unknown:
+		return []string{"the emitter's owner did not report its running attempts, so some of the discarded events may have arrived"}
+	case r.events > 0:
+		return []string{humanize.Number(r.events) + " of the discarded events may have arrived, because their attempts were still running"}
+	}
+	return nil
+}
+
+// settle lets the running attempts end before a purge, for up to half of the request's remaining time.
+func (a *backend) settle(ctx context.Context, e fsm.EmitterInfo, last uint64) runningAttempts {
+	// A queue's workers can't be waited for, so the purge ends their leases.
+	if e.Spec.Queue != nil || e.Owner == "" {
+		return runningAttempts{}
+	}
+
+	ctx, cancel := withHalfTheTime(ctx)
+	defer cancel()
+	events, err := a.deps.Pending.Settle(ctx, &e, last)
+	return runningAttempts{events: events, unknown: err != nil}
+}
+
+// purgeAll discards the pending events up to last. It works without an owner too. e must come from a linearizable read.
+func (a *backend) purgeAll(ctx context.Context, action audit.Action, e fsm.EmitterInfo, last uint64) (counts command.PurgeCounts, running runningAttempts, prob *problem) {
 	if e.Pending == 0 {
-		return counts, nil
+		return counts, running, nil
 	}
 
 	err := a.deps.Audit.Do(ctx, action, func([16]byte) (string, string) {
+		running = a.settle(ctx, e, last)
+
 		var result command.PlainResult
 		result, prob = a.commitPlain(ctx, command.Purge{EmitterRef: e.EmitterRef, Last: last})
 		if prob == nil && result.Status != command.OK {
 			prob = noSuchEmitter("the emitter was removed during the request")
 		}
 		counts = command.PurgeCountsOf(result)
+		running.events = min(running.events, counts.Discarded)
+		detail := strings.Join(append([]string{purgeDetail(counts)}, running.warnings()...), "; ")
 
 		// For a paused emitter, a second step deals with the kept events, and has a record of its own.
 		if counts.Kept > 0 && !e.Paused {
-			return fsm.AuditFailure, purgeDetail(counts)
+			return fsm.AuditFailure, detail
 		}
-		return outcomeOf(prob, purgeDetail(counts))
+		return outcomeOf(prob, detail)
 	})
 	if err != nil {
-		return counts, a.actionProblem(err)
+		return counts, running, a.actionProblem(err)
 	}
-	return counts, prob
+	return counts, running, prob
 }
 
 // purgeSelected has the owner take one step. selection describes the step's selection for the audit trail.

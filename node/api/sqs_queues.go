@@ -214,6 +214,6 @@ func (c *sqsCall) Purge(ctx context.Context, q sqs.Queue) error {
 	e, _ := c.deps.Machine.Emitter(q.Ref) // a deleted queue has nothing pending
 	action := c.action(actionPurge, e.Channel+"/"+e.Emitter)
 	action.Routine = q.Temporary()
-	_, prob := c.purgeAll(ctx, action, e, e.CutSeq)
+	_, _, prob := c.purgeAll(ctx, action, e, e.CutSeq)
 	return c.actionError(prob)
 }

@@ -17,7 +17,13 @@ import (
 // A purge with a selection differs from a cancellation in that its events may be due. So nothing must be sent while they are
 // chosen, which takes a pause, and a batch that may have been sent is discarded whole or not at all (I6).
 
-const purgeMethod peer.Method[Bulk, PurgeResult] = "emitter.purge"
+const purgeMethod peer.Method[purgeRequest, PurgeResult] = "emitter.purge"
+
+type purgeRequest struct {
+	Bulk
+	// Settle asks only for Service.Settle. An owner of 0.3.0 rejects it, and the purge then does without.
+	Settle bool `json:"settle,omitempty"`
+}
 
 // stopPoll is how often a purge checks whether a paused emitter has stopped.
 const stopPoll = 20 * time.Millisecond
@@ -27,6 +33,8 @@ type PurgeResult struct {
 	command.PurgeCounts
 	// Next is the First of the next step. It is above Last after the final step.
 	Next uint64 `json:"next"`
+	// InFlight is the result of Service.Settle.
+	InFlight uint64 `json:"in_flight,omitempty"`
 	// NoVerdicts stands for ErrNoVerdicts between nodes.
 	NoVerdicts bool `json:"no_verdicts,omitempty"`
 }
@@ -35,16 +43,20 @@ type PurgeResult struct {
 // a pause. It fails while a paused emitter still waits for its attempts. After an error the step can be repeated.
 func (s *Service) PurgeSelected(ctx context.Context, e *fsm.EmitterInfo, step Bulk) (PurgeResult, error) {
 	step.Ref = e.EmitterRef
-	result, err := askOwner(ctx, s, e, purgeMethod, step)
+	result, err := askOwner(ctx, s, e, purgeMethod, purgeRequest{Bulk: step})
 	if result.NoVerdicts {
 		return PurgeResult{}, ErrNoVerdicts
 	}
 	return result, err
 }
 
-func (s *Service) purgeHere(ctx context.Context, q Bulk) (PurgeResult, error) {
+func (s *Service) purgeHere(ctx context.Context, q purgeRequest) (PurgeResult, error) {
+	if q.Settle {
+		return s.settleHere(ctx, q.Bulk)
+	}
+
 	stopAt := time.Now().Add(min(cancelStepTime, peer.TimeLeft(ctx)/2))
-	p, err := s.preparePurge(ctx, q, stopAt)
+	p, err := s.preparePurge(ctx, q.Bulk, stopAt)
 	if errors.Is(err, ErrNoVerdicts) {
 		return PurgeResult{NoVerdicts: true}, nil
 	}
