@@ -21,3 +21,12 @@ func TestEmitterMoveStartsATaskAndWaitsOnlyIfAsked(t *testing.T) {
 	require.Equal(t, exitFailed, code, "one event was not moved")
 	require.Regexp(t, `state: +done`, out)
 }
+
+func TestAMoveCountsAllTheEventsThatItHasLeft(t *testing.T) {
+	f := newFake(t, map[string]string{
+		"GET /v1/jobs/j": `{"kind":"move","state":"done","ended_at":"2026-01-02T03:04:05Z","total":12,"failed":7,"skipped":5}`,
+	})
+
+	_, out, _ := cli(t, f, "", "job", "show", "j")
+	require.Contains(t, out, "has left up to 12 events in the queue")
+}
