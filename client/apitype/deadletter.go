@@ -32,6 +32,9 @@ type DeadLetter struct {
 	Cause string `json:"cause,omitempty"`
 	// Failures lists the failed attempts and replays, oldest first. Set only in a lookup by id.
 	Failures []Failure `json:"failures,omitempty"`
+	// Rebuilt means that the owner has rebuilt the record from the log, so it lacks earlier attempts and their responses. They
+	// were lost with a disk, or a former owner has yet to hand them over. Set only in a lookup by id.
+	Rebuilt bool `json:"rebuilt,omitempty"`
 }
 
 // Failure is one failed attempt. Only consumers see Response, because it may quote the event.

@@ -58,6 +58,8 @@ type Delivery struct {
 	StuckEvents int `json:"stuck_events,omitempty"`
 	// Parked is set if a pending event was rejected or ran out of retries, and blocks later events with its key.
 	Parked bool `json:"parked,omitempty"`
+	// Rebuilt is as in DeadLetter.
+	Rebuilt bool `json:"rebuilt,omitempty"`
 	// DelayedID is set while the event is not due. Operators send or cancel it by this id. NextAttempt has the time.
 	DelayedID string `json:"delayed_id,omitempty"`
 

@@ -182,6 +182,9 @@ func (d anyLetter) describe(p *page) {
 		p.field("batch", d.BatchID)
 	}
 	p.field("owner", d.Owner)
+	if d.Rebuilt {
+		p.field("record", rebuiltRecord)
+	}
 
 	for _, f := range d.Failures {
 		p.endLine()

@@ -224,6 +224,8 @@ func printDeliveryGroup(w io.Writer, channel string, group humanize.DeliveryGrou
 	}
 }
 
+const rebuiltRecord = "rebuilt from the log; earlier responses were lost, or are on a node that has yet to hand them over"
+
 // printDelivery prints what happened to an event at one emitter.
 func printDelivery(w io.Writer, d apitype.Delivery, wide bool) {
 	row(w, "emitter:", d.Emitter)
@@ -234,6 +236,9 @@ func printDelivery(w io.Writer, d apitype.Delivery, wide bool) {
 	}
 	row(w, "  attempts:", d.Attempts)
 	printAttempts(w, d)
+	if d.Rebuilt {
+		row(w, "  record:", rebuiltRecord)
+	}
 	if d.Reason != "" {
 		row(w, "  reason:", d.Reason)
 	}

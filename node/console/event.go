@@ -167,6 +167,15 @@ func (v *visit) timeline(e apitype.ExplainedEvent, d apitype.Delivery) []step {
 		})
 	}
 
+	if d.Rebuilt {
+		steps = append(steps, step{
+			at:    parseTime(e.AcceptedAt),
+			Tone:  "warn",
+			Title: "Responses are missing",
+			Text:  "The record was rebuilt from the log. Earlier responses were lost, or are on a node that has yet to hand them over.",
+		})
+	}
+
 	if d.DeadLetteredAt != "" {
 		steps = append(steps, deadStep(e, d))
 	}

@@ -6,8 +6,10 @@ import (
 	"time"
 
 	"penstock/client/apitype"
+	"penstock/emit"
 	"penstock/fsm"
 	"penstock/internal/limit/cores"
+	"penstock/internal/untrusted"
 	"penstock/node/dispatch/deadletter"
 	"penstock/node/storage/logread"
 )
@@ -15,7 +17,7 @@ import (
 // askOwnersTimeout limits the wait for all owners of one event's deliveries.
 const askOwnersTimeout = 2 * time.Second
 
-// askOwners adds the owner's view of each dead letter, and of each pending delivery whose emitter should be running.
+// askOwners adds the owner's view of each dead letter and parked event, and of each pending delivery whose emitter should be running.
 func (s *Service) askOwners(ctx context.Context, q Query, f found, deliveries []apitype.Delivery) {
 	ctx, cancel := context.WithTimeout(ctx, askOwnersTimeout)
 	defer cancel()
@@ -25,17 +27,23 @@ func (s *Service) askOwners(ctx context.Context, q Query, f found, deliveries []
 		switch em, ok := s.machine.EmitterNamed(f.channel.Index, d.Emitter); {
 		case !ok || em.Owner == "":
 		case d.State == fsm.StateDead || d.State == fsm.StatePoison:
-			s.explainRecord(ctx, q, f, em, d)
-		case d.State == "pending" && !em.Paused && d.DelayedID == "":
-			s.explainWaiting(ctx, q, f, em, d)
+			if letter, ok := s.machine.DeadLetterOf(em.EmitterRef, f.seq); ok {
+				s.explainRecord(ctx, q, letter, em, d)
+			}
+		case d.State == "pending" && d.DelayedID == "":
+			if !em.Paused {
+				s.explainWaiting(ctx, q, f, em, d)
+			}
+			if batch, ok := s.machine.StuckAt(em.EmitterRef, f.seq); ok && d.Parked {
+				s.explainRecord(ctx, q, batch, em, d)
+			}
 		}
 	}
 }
 
-// explainRecord adds the failures in the owner's record of a dead letter.
-func (s *Service) explainRecord(ctx context.Context, q Query, f found, em fsm.EmitterInfo, d *apitype.Delivery) {
-	letter, ok := s.machine.DeadLetterOf(em.EmitterRef, f.seq)
-	if !ok || ctx.Err() != nil {
+// explainRecord adds the failures in the owner's record of a dead letter or a parked batch.
+func (s *Service) explainRecord(ctx context.Context, q Query, letter fsm.FailedDelivery, em fsm.EmitterInfo, d *apitype.Delivery) {
+	if ctx.Err() != nil {
 		return
 	}
 
@@ -45,9 +53,14 @@ func (s *Service) explainRecord(ctx context.Context, q Query, f found, em fsm.Em
 		if !a.FirstFailed.IsZero() {
 			d.FirstFailure = em.Calendar.Timestamp(a.FirstFailed.UnixNano())
 		}
+		d.Rebuilt = d.Rebuilt || a.Rebuilt
 		recorded = append(recorded, ownersAttempt(&em, a, consumer))
 	}
-	preferOwners(d, recorded)
+
+	// A batch that was parked without a record has its attempts only in the owner's memory.
+	if !d.Parked || len(recorded) >= len(d.RecentAttempts) {
+		preferOwners(d, recorded)
+	}
 }
 
 // explainWaiting adds the owner's view of a pending delivery. Without a response from the owner, d keeps the
@@ -71,7 +84,7 @@ func (s *Service) explainWaiting(ctx context.Context, q Query, f found, em fsm.E
 	preferOwners(d, remembered)
 
 	if b := s.blocker(ctx, em, w.Behind); b != nil {
-		b.LastResponse = w.Response.For(consumer)
+		b.LastResponse = s.responseToBlocker(ctx, em, w).For(consumer)
 		d.WaitsFor = b
 		d.Next = fmt.Sprintf("it waits for event %q (%s), because the channel has order: %s", b.EventID, b.Position, em.Order)
 	}
@@ -96,6 +109,21 @@ func (s *Service) explainWaiting(ctx context.Context, q Query, f found, em fsm.E
 	case w.Pace > 0:
 		d.Next += fmt.Sprintf("; 429 responses have slowed the emitter to %.0f requests a second", w.Pace)
 	}
+}
+
+// responseToBlocker returns the last response to the batch that an event waits for. The Run has it unless an earlier one has
+// parked the batch.
+func (s *Service) responseToBlocker(ctx context.Context, em fsm.EmitterInfo, w emit.Waiting) untrusted.Text {
+	batch, _ := s.machine.StuckAt(em.EmitterRef, w.Behind)
+	if w.Response.Len() > 0 || batch.State != fsm.StateParked {
+		return w.Response
+	}
+
+	attempts := s.letters.Attempts(ctx, batch)
+	if len(attempts) == 0 {
+		return w.Response
+	}
+	return attempts[len(attempts)-1].Response
 }
 
 // blocker describes the batch that starts at first. It returns nil if first is 0, or if the log no longer has the batch.

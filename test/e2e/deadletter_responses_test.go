@@ -41,6 +41,14 @@ func TestResponsesSurviveARollingRestartAndTheRemovalOfTheirOwner(t *testing.T) 
 	u.awaitResponses(u.nodes[0], "channel=dead", letters)
 	u.awaitResponses(u.nodes[0], "channel=keys&state=parked", parked)
 
+	// The page of an event in the console shows the same.
+	for _, path := range []string{"/v1/dlq/" + u.awaitLetters("keys", "parked", parked)[0].ID, "/v1/events/" + eventID(0) + "?channel=keys"} {
+		u.eventually("the response in "+path, func() error {
+			_, body := u.nodes[0].do(http.MethodGet, path, "", nil)
+			return mustContain(body, rejectionText)
+		})
+	}
+
 	owner := u.byID(u.ledgerOf("dead").Emitters[0].Owner)
 	newcomer := u.add("n4")
 	u.start(newcomer, u.next)
