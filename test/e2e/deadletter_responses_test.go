@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"strings"
@@ -9,7 +10,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client/apitype"
-	"penstock/dlq"
 )
 
 func TestResponsesSurviveARollingRestartAndTheRemovalOfTheirOwner(t *testing.T) {
@@ -70,13 +70,17 @@ func (u *upgrade) awaitResponses(p *process, query string, want int) {
 
 		explained := 0
 		for line := range strings.Lines(export) {
-			r, err := dlq.ParseLine([]byte(line))
-			if err != nil {
+			var r struct {
+				Cause    string
+				Event    struct{ ID string }
+				Attempts []struct{ Response string }
+			}
+			if err := json.Unmarshal([]byte(line), &r); err != nil {
 				return err
 			}
 
 			response := rejectionText + " " + strings.TrimPrefix(r.Event.ID, "event-")
-			if len(r.Attempts) > 0 && strings.TrimSpace(r.Attempts[0].Body.For(true)) == response && !r.Rebuilt() {
+			if len(r.Attempts) > 0 && strings.TrimSpace(r.Attempts[0].Response) == response && !strings.Contains(r.Cause, "rebuilt") {
 				explained++
 			}
 		}
