@@ -108,6 +108,10 @@ func (p *progress) reportHeld() {
 
 // tryReport adds a held step to the report and frees its place in the window, unless it has to wait.
 func (p *progress) tryReport(st *step) bool {
+	if st.sender != nil && !st.sender.reported {
+		return false
+	}
+
 	// Closing poison as filtered is final, but has no attempt at which a pause or a corrected filter would be noticed. So it
 	// waits for the step before it, as all steps do below feature level 2.
 	closesPoison := len(st.filtered) > 0
@@ -156,10 +160,11 @@ func (p *progress) reportInterrupted(st *step) {
 	}
 	p.retrying = append(append(p.retrying, st.failedLetters...), st.retrying...)
 
-	// A batch of dead letters can reach beyond its step, but only a finished part keeps a report from counting twice.
+	// Only a finished part keeps a report from counting twice. Beyond its own range, a step may finish those that wait for it.
 	before := len(p.Finished)
 	for _, seq := range st.delivered {
-		if st.first <= seq && seq < st.next {
+		waiting := p.held[seq]
+		if (st.first <= seq && seq < st.next) || (waiting != nil && waiting.sender == st) {
 			p.finish(seq, seq+1)
 		}
 	}

@@ -2,11 +2,13 @@ package job
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strconv"
 	"testing"
 	"time"
 
+	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
 	"penstock/emit"
@@ -241,5 +243,56 @@ func TestAKeyIsNotBlockedBeforeItsEarlierEventsAreSent(t *testing.T) {
 		h.reject(0, emit.Result{})
 		h.finish(1, 1, 0, 0)
 		require.Equal(t, []uint64{1}, h.seqs())
+	})
+}
+
+// acceptOnly lets the destination take one event of each batch, and ask the job to come back later with the others.
+func (h *harness) acceptOnly(seq uint64) {
+	h.response = func(b *emit.Batch) emit.Result {
+		partly := unavailable
+		partly.Failures = map[uint64]sink.Failure{}
+		for _, d := range b.Deliveries {
+			if d.Seq != seq {
+				partly.Failures[d.Seq] = sink.Failure{Class: partly.Class}
+			}
+		}
+		return partly
+	}
+}
+
+func TestAJobSendsTheRestOfABatchThatSeveralOwnersHavePartlyDelivered(t *testing.T) {
+	for _, accepted := range [][]uint64{{2, 1}, {2, 3}, {2, 4, 1}} {
+		t.Run(fmt.Sprint(accepted), func(t *testing.T) {
+			inVirtualTime(t, spec.OrderNone, 4, func(t *testing.T, h *harness) {
+				h.finished(4, delivery.Dead, 400)
+				h.start(command.JobStart{}, "e")
+
+				for i, seq := range accepted {
+					h.acceptOnly(seq)
+					h.runFor(time.Second)
+					require.EqualValues(t, i+1, h.job().Delivered)
+					require.Equal(t, command.JobRunning, h.job().State)
+				}
+
+				h.reject(0, emit.Result{})
+				h.finish(4, 0, 0, 0)
+				h.requireEachArrivedOnce(4)
+			})
+		})
+	}
+}
+
+func TestTheNextOwnerSendsTheRestOfABatchAroundPoisonIfItsFirstLetterIsDiscarded(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 3, func(t *testing.T, h *harness) {
+		h.deadBatchAroundPoison()
+		h.reject(1, unavailable)
+		h.start(command.JobStart{Force: true}, "e")
+		h.runFor(time.Second)
+
+		id := uuid.New()
+		h.Commit(command.AuditIntent{ID: id, Actor: "ops"}, command.Discard{EmitterRef: h.job().EmitterRef, Intent: id, Seqs: []uint64{1}})
+
+		h.finish(2, 0, 1, 0)
+		require.ElementsMatch(t, []uint64{2, 3}, h.seqs())
 	})
 }

@@ -22,6 +22,7 @@ type step struct {
 	delivered []uint64
 
 	previous *step // the one that was read before it, until it is reported
+	sender   *step // the earlier one whose batch has this step's only dead letter, or nil
 	reported bool
 
 	// These are set only if the job closes the dead letters that it delivers.
