@@ -252,9 +252,9 @@ func (g *letterGroup) outcomeOf(res emit.Result, at time.Time) (emit.Outcome, em
 	return out, emit.ReplayStatus{State: state, Detail: out.Reason}
 }
 
-// reasonsPerReplay limits how many outcomes carry a reason, so that the outcomes of the largest batch fit into one command.
+// MaxReasons limits how many outcomes carry a reason, so that the outcomes of the largest batch fit into one command.
 // The volume still gets every reason.
-const reasonsPerReplay = 4096
+const MaxReasons = 4096
 
 // finish commits the outcomes, and only then reports the statuses and updates the volume, so that an operator is never told
 // of a delivery that the replicated state does not have.
@@ -267,7 +267,7 @@ func (g *letterGroup) finish(res emit.Result) {
 			out.Fingerprint = g.cfg.FingerprintOf(&out, res.Body)
 		}
 		for _, p := range emit.ContiguousRanges(run) {
-			if len(outcomes) >= reasonsPerReplay {
+			if len(outcomes) >= MaxReasons {
 				out.Reason = ""
 			}
 			out.First, out.Last = p.First, p.Last

@@ -198,7 +198,7 @@ func TestTheOutcomeOfAReplaySaysWhereTheEventWent(t *testing.T) {
 	}
 }
 
-// The outcomes of a replay are committed as one command, so only the first reasonsPerReplay of them have a reason. The dead
+// The outcomes of a replay are committed as one command, so only the first MaxReasons of them have a reason. The dead
 // letters on disk (the volume) still each get their own.
 func TestTheReplayOfTheLargestBatchFitsIntoOneCommand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -236,7 +236,7 @@ func TestTheReplayOfTheLargestBatchFitsIntoOneCommand(t *testing.T) {
 		require.LessOrEqual(t, len(cmd.Append(nil)), cluster.MaxCommandBytes)
 
 		firstWithoutReason := slices.IndexFunc(store.outcomes, func(o emit.Outcome) bool { return o.Reason == "" })
-		require.Equal(t, reasonsPerReplay, firstWithoutReason)
+		require.Equal(t, MaxReasons, firstWithoutReason)
 		require.Equal(t, spec.MaxBatchEvents, len(store.volume))
 		for _, stored := range store.volume {
 			require.Equal(t, reasonOf(stored.Letter.ID), stored.Attempt.Reason)

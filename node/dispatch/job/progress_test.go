@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/uuid"
 	"github.com/stretchr/testify/require"
 
+	"penstock/cluster"
 	"penstock/emit"
 	"penstock/emit/sink"
 	"penstock/fsm"
@@ -294,5 +296,19 @@ func TestTheNextOwnerSendsTheRestOfABatchAroundPoisonIfItsFirstLetterIsDiscarded
 
 		h.finish(2, 0, 1, 0)
 		require.ElementsMatch(t, []uint64{2, 3}, h.seqs())
+	})
+}
+
+func TestTheFailuresOfTheLargestBatchFitIntoOneCommand(t *testing.T) {
+	r := report{}
+	for seq := uint64(1); seq <= spec.MaxBatchEvents; seq++ {
+		failure := command.Outcome{First: seq, Last: seq, Kind: delivery.ReplayFailed, Reason: strings.Repeat(".", delivery.MaxReason)}
+		r.FailedLetters = append(r.FailedLetters, failure)
+	}
+
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		r.deps.Machine = h.Machine
+		require.LessOrEqual(t, len(r.command().Append(nil)), cluster.MaxCommandBytes)
+		require.NotEmpty(t, r.FailedLetters[0].Reason)
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"penstock/emit/replay"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 	"penstock/internal/loop"
@@ -60,6 +61,9 @@ func (r *report) command() command.Command {
 	slices.Sort(r.Resolved)
 	slices.Sort(r.Filtered)
 	if r.deps.Machine.Allows(command.KindJobSteps) {
+		for i := replay.MaxReasons; i < len(r.FailedLetters); i++ {
+			r.FailedLetters[i].Reason = ""
+		}
 		return r.JobSteps
 	}
 
