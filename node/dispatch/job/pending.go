@@ -45,8 +45,8 @@ type pendingEnds struct {
 	failed      bool // an event has failed behind these, and no later one may overtake that event either
 }
 
-// obstacle returns the reason why the event must not be sent, or "". It then also returns
-// the key, which the job must keep blocked after a failover. Successive calls must have ascending events.
+// obstacle returns the reason why the event must not be sent, or "". If a pending event of its key is in the way, it also
+// returns that key, which the job must keep blocked after a failover. Successive calls must have ascending events.
 func (p *pendingKeys) obstacle(ctx context.Context, it item) (reason string, blocked []uint64, _ error) {
 	key, ordered := p.keyOf(it.OrderKey)
 	if !ordered {

@@ -98,7 +98,7 @@ func (supplier) Reserve() error { return nil }
 
 // Settle is called after an attempt, whose results may differ by event. It records the successes and the final failures,
 // and leaves the other events in the batch to be retried. A failure is final if the destination rejected the event, or
-// if the batch gets no further attempt (v.Last).
+// if the batch gets no further attempt (charged.Last).
 func (s supplier) Settle(charged replay.AttemptResult) {
 	var rest []emit.Delivery
 	s.retrying = nil

@@ -20,7 +20,7 @@ const (
 	// pollInterval is the interval for noticing a new job, and the pause between two proposals. The tests of changes in package
 	// node aim at the moments around it.
 	pollInterval = 250 * time.Millisecond
-	// restartPause is the wait after an error. The job then continues from its committed cursor.
+	// restartPause is the wait after an error. The job then continues with its unfinished steps.
 	restartPause = 5 * time.Second
 	// callTimeout limits one proposal.
 	callTimeout = 5 * time.Second
