@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"penstock/fsm/command"
-	"penstock/internal/delivery"
 )
 
 // A job that is cancelled or aborted starts no more attempts, but those that are running still finish and count. From feature
@@ -24,17 +23,17 @@ func (s *state) copyOf(j *Job) Job {
 	return c
 }
 
-// StoppingJobs returns the ids of the stopping jobs that send to an emitter.
-func (m *Machine) StoppingJobs(target delivery.EmitterRef) (ids [][16]byte) {
+// StoppingJobs returns the jobs that have ended, but may still have attempts running.
+func (m *Machine) StoppingJobs() (all []Job) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 
 	for _, j := range m.mu.jobs {
-		if j.TargetRef() == target && m.mu.isStopping(j) {
-			ids = append(ids, j.ID)
+		if m.mu.isStopping(j) {
+			all = append(all, m.mu.copyOf(j))
 		}
 	}
-	return ids
+	return all
 }
 
 // endJob records the job's outcome in the audit trail, in the same entry, so no crash can lose it (P9). The outcome
@@ -60,9 +59,7 @@ func (s *state) endJob(j *Job, state command.JobState, detail string) {
 		record.Open = s.mayHaveAttempts(j)
 	}
 
-	if record.Open {
-		s.entry.news.setupOf(s.channels[j.ChannelIndex]) // The owner must report even if it wasn't running the job.
-	} else {
+	if !record.Open {
 		record.Result = s.auditResult(j)
 		record.Detail = j.summary()
 		record.ClosedAt = s.stamp
@@ -70,10 +67,11 @@ func (s *state) endJob(j *Job, state command.JobState, detail string) {
 	s.appendAudit(record)
 }
 
-// mayHaveAttempts reports whether the owner of a job that has just ended may still be sending some of it.
+// mayHaveAttempts reports whether the owner of a job that has just ended may still be sending some of it. That includes a
+// paused emitter, whose last attempts outlast the pause.
 func (s *state) mayHaveAttempts(j *Job) bool {
 	target := s.emitter(j.TargetRef())
-	return !j.Move && j.Next <= j.Last && target != nil && target.owner != "" && !target.paused
+	return !j.Move && j.Next <= j.Last && target != nil && target.owner != ""
 }
 
 // jobStopped completes the audit record of a job that was stopping.

@@ -205,8 +205,10 @@ func (h *harness) own() (stop func()) {
 	}
 	ctx, cancel := context.WithCancelCause(h.t.Context())
 	var running sync.WaitGroup
+	service := h.service(h.log)
+	running.Go(func() { service.ReportStops(ctx) })
 	running.Go(func() {
-		h.service(h.log).Run(ctx, cfg, emit.Deps{Lease: testbed.Lease{}, Target: emit.NewTarget(cfg, h, testbed.Lease{}, h.metrics)})
+		service.Run(ctx, cfg, emit.Deps{Lease: testbed.Lease{}, Target: emit.NewTarget(cfg, h, testbed.Lease{}, h.metrics)})
 	})
 	stop = func() {
 		cancel(h.stopCause)

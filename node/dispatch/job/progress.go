@@ -30,6 +30,9 @@ type progress struct {
 	// stop ends the run. Its running attempts still finish.
 	stop func()
 
+	// anyOrder is set once the cluster has feature level 2. It changes only while the held steps are reported in their order.
+	anyOrder bool
+
 	held    map[uint64]*step // finished steps that can't be reported yet, by their first sequence number
 	blocked map[uint64]bool  // the order keys that the job's results have already
 	// retrying has the last failures of the dead letters whose steps were interrupted.
@@ -38,6 +41,7 @@ type progress struct {
 
 func newProgress(r *report, j *fsm.Job) *progress {
 	p := &progress{report: r, job: j, held: map[uint64]*step{}, blocked: map[uint64]bool{}}
+	p.anyOrder = r.deps.Machine.Allows(command.KindJobSteps)
 	for _, key := range j.Blocked {
 		p.blocked[key] = true
 	}
@@ -101,6 +105,7 @@ func (p *progress) take(st *step) {
 }
 
 func (p *progress) reportHeld() {
+	p.anyOrder = p.deps.Machine.Allows(command.KindJobSteps)
 	for _, first := range slices.Sorted(maps.Keys(p.held)) {
 		p.tryReport(p.held[first])
 	}
@@ -115,7 +120,7 @@ func (p *progress) tryReport(st *step) bool {
 	// Closing poison as filtered is final, but has no attempt at which a pause or a corrected filter would be noticed. So it
 	// waits for the step before it, as all steps do below feature level 2.
 	closesPoison := len(st.filtered) > 0
-	if st.previous != nil && !st.previous.reported && (closesPoison || !p.deps.Machine.Allows(command.KindJobSteps)) {
+	if st.previous != nil && !st.previous.reported && (closesPoison || !p.anyOrder) {
 		return false
 	}
 
@@ -155,7 +160,7 @@ func (p *progress) addResults(results command.JobResults) {
 // reportInterrupted reports the events that the destination has taken from a batch whose others were still being retried. The
 // rest of the step stays unfinished.
 func (p *progress) reportInterrupted(st *step) {
-	if !p.deps.Machine.Allows(command.KindJobSteps) {
+	if !p.anyOrder {
 		return
 	}
 	p.retrying = append(append(p.retrying, st.failedLetters...), st.retrying...)

@@ -312,3 +312,34 @@ func TestTheFailuresOfTheLargestBatchFitIntoOneCommand(t *testing.T) {
 		require.NotEmpty(t, r.FailedLetters[0].Reason)
 	})
 }
+
+func TestAJobThatIsCancelledJustAfterAPauseOfItsEmitterCountsItsLastAttempts(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.finished(100, delivery.Dead, 503)
+		h.slowness = 5 * time.Second
+		h.stopCause = emit.ErrHandover
+		h.start(command.JobStart{}, "e")
+		stop := h.own()
+		time.Sleep(time.Second)
+
+		h.Commit(command.EmitterPause{EmitterRef: h.job().EmitterRef, Paused: true})
+		h.control(command.JobCancelled)
+		stop()
+
+		require.NotEmpty(t, h.seqs())
+		require.Contains(t, h.endRecord().Detail, "cancelled: "+strconv.Itoa(len(h.seqs()))+" delivered")
+	})
+}
+
+func TestAJobOfAPausedEmitterStopsWithoutARun(t *testing.T) {
+	inVirtualTime(t, spec.OrderNone, 1, func(t *testing.T, h *harness) {
+		h.finished(3, delivery.Dead, 503)
+		h.start(command.JobStart{}, "e")
+		h.Commit(command.EmitterPause{EmitterRef: h.job().EmitterRef, Paused: true})
+		go h.service(h.log).ReportStops(t.Context())
+
+		h.control(command.JobCancelled)
+		time.Sleep(time.Second)
+		require.Equal(t, fsm.AuditCancelled, h.endRecord().Result)
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"sync"
 	"time"
 
 	"penstock/dlq"
@@ -60,6 +61,8 @@ type Service struct {
 	deps Deps
 	// history reads finished events. It has its own cache, so that a job does not evict the emitters' entries.
 	history *logread.Reader
+	// running has the ids of the jobs that may have attempts on this node.
+	running sync.Map
 }
 
 // New returns a Service.
@@ -73,10 +76,6 @@ func New(deps Deps) *Service {
 func (s *Service) Run(ctx context.Context, cfg emit.Config, deps emit.Deps) {
 	for loop.Sleep(ctx, pollInterval) {
 		changed := s.deps.Machine.ChannelChanged(cfg.EmitterRef.ChannelIndex)
-		if err := s.reportStopped(ctx, cfg); err != nil && ctx.Err() == nil {
-			s.deps.Logger.Warn("cannot report the end of a replay job", "channel", cfg.Channel, "emitter", cfg.Emitter.Name, "error", err)
-		}
-
 		j, ok := s.deps.Machine.JobOf(cfg.EmitterRef)
 		if !ok || j.TargetRef() != cfg.EmitterRef || j.State != command.JobRunning {
 			select {
@@ -97,20 +96,11 @@ func (s *Service) Run(ctx context.Context, cfg emit.Config, deps emit.Deps) {
 	}
 }
 
-// reportStopped completes the jobs that ended while this node wasn't running them, and so have no attempts.
-func (s *Service) reportStopped(ctx context.Context, cfg emit.Config) error {
-	for _, id := range s.deps.Machine.StoppingJobs(cfg.EmitterRef) {
-		r := newReport(s.deps, id, cfg.Epoch)
-		r.Stopped = true
-		if err := r.commit(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // resume continues a job. It catches up with the log first, because a stale cursor would redeliver batches.
 func (s *Service) resume(ctx context.Context, id [16]byte, cfg emit.Config, deps emit.Deps) error {
+	s.running.Store(id, true)
+	defer s.running.Delete(id)
+
 	readCtx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if _, err := s.deps.Cluster.ReadIndex(readCtx); err != nil {
