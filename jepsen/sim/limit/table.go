@@ -220,7 +220,7 @@ var Table = []Limit{
 		Type:   "uint64",
 		Small:  []int64{1, 3},
 		Beyond: "skipped events end a step of a job",
-		Probe:  Probe{Before: "c.cut(seq + 1)"},
+		Probe:  Probe{Before: "if c.open.results.Skipped+", If: "c.open.results.Skipped+c.open.results.TooEarly >= maxSkipped"},
 	},
 	{
 		Name:   "maxRejected",
