@@ -22,8 +22,8 @@ var (
 		`(err|error|fault|failure|exception|problem|status|result|reason|response|resp|return|ret|exit|decline|reject|rejection|` +
 		`validation|detail|message|msg|api|app|internal|sql)_?(sub_?)?codes?)$`)
 
-	// errorName matches a name whose value is either a code or a message.
-	errorName = regexp.MustCompile(`(^|_)(err|errors?|fault|status|reason)$`)
+	// errorName matches a name whose value is either a code or a message. "errors" is left out, because it has a count or ids.
+	errorName = regexp.MustCompile(`(^|_)(err|error|fault|status|reason)$`)
 
 	// subjectName matches what a request is about. A code of such a thing, as in "zip code", differs from event to event.
 	subjectName = regexp.MustCompile(`(^|_)(id|ref|reference|order|invoice|booking|item|product|sku|account|customer|user|employee|` +
@@ -81,7 +81,10 @@ func isErrorCode(words []word, i int) bool {
 	w := words[i]
 	value := strings.TrimRight(w.text, ".")
 	beginsTime := (w.after == ":" || w.after == "/") && i+1 < len(words) && unicode.IsDigit(rune(words[i+1].text[0]))
-	if beginsTime || !mayBeCode(value) {
+
+	// Many APIs list their errors by item, as in "errors": {"ord-17": ...}.
+	isKey := strings.HasPrefix(strings.TrimLeft(w.after, `\`), `":`)
+	if beginsTime || isKey || !mayBeCode(value) {
 		return false
 	}
 
