@@ -295,15 +295,18 @@ func (p *push) retryLater(batch *trackedBatch, out Outcome) {
 	// next.At is in the cluster's time, while the schedule uses the local monotonic clock, so carry over only the wait.
 	batch.due = time.Now().Add(next.At.Sub(batch.lastFailed))
 
+	// The records of a batch that has lost events must forget their earlier responses, even if it is no longer parked (P14).
+	updatesRecords := batch.pushed.shrunk || (out.Parked && !batch.repeatsMistakeInSpec())
+
 	switch {
-	case !out.Parked, wasParked && batch.repeatsMistakeInSpec():
-		p.awaitRetry(batch, out)
-	case wasParked:
+	case out.Parked && !wasParked:
+		p.run.recordParked(batch, out, next.Spent, func() { p.awaitRetry(batch, out) })
+	case wasParked && updatesRecords:
 		// An operator may send it again at any moment, so it must not wait for the volume.
 		p.run.recordParked(batch, out, next.Spent, nil)
 		p.awaitRetry(batch, out)
 	default:
-		p.run.recordParked(batch, out, next.Spent, func() { p.awaitRetry(batch, out) })
+		p.awaitRetry(batch, out)
 	}
 }
 

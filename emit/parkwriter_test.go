@@ -1,6 +1,7 @@
 package emit
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/emit/sink"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/internal/untrusted"
@@ -108,5 +110,30 @@ func TestAQueueRecordsAParkedMessage(t *testing.T) {
 		require.NotEmpty(t, letters[0].History)
 		require.True(t, q.lastOutcome().Parked)
 		require.NotZero(t, q.lastOutcome().Fingerprint)
+	})
+}
+
+// The record of the event that stays has a response to the whole batch, which may quote the delivered event (P14).
+func TestAParkedBatchThatShrinksForgetsItsResponsesEvenIfItHasRetriesLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, cfg := parking(t)
+		reject := w.deliver
+		w.deliver = func(ctx context.Context, b *Batch) Result {
+			if len(w.sentIDs()) == 1 {
+				return reject(ctx, b)
+			}
+			return Result{Class: delivery.ClassTransient, Failures: map[uint64]sink.Failure{2: {Class: delivery.ClassTransient}}}
+		}
+
+		stop := w.start(cfg)
+		time.Sleep(time.Second)
+		w.control.Retry(t.Context(), 1)
+		time.Sleep(time.Millisecond)
+		stopCleanly(t, stop)
+
+		require.False(t, w.outcomes[len(w.outcomes)-1].Parked)
+		last := w.letters[len(w.letters)-1]
+		require.EqualValues(t, 2, last.Seq)
+		require.True(t, last.Shrunk)
 	})
 }
