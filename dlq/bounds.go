@@ -14,10 +14,9 @@ import (
 // Maintain writes the noted replays that are due, seals an old active file, compacts if there are many files, and notices
 // deleted or changed files. Call it periodically, even while the volume is idle.
 func (v *Volume) Maintain() error {
+	var unwritten error
 	if v.replaysDue() {
-		if err := v.writeReplays(context.Background()); err != nil {
-			return err
-		}
+		unwritten = v.writeReplays(context.Background())
 	}
 
 	v.mu.Lock()
@@ -29,7 +28,7 @@ func (v *Volume) Maintain() error {
 	if err := v.maintainLocked(); err != nil {
 		return fmt.Errorf("maintain dead-letter volume: %w", err)
 	}
-	return nil
+	return unwritten
 }
 
 func (v *Volume) usable() error {

@@ -8,6 +8,7 @@ import (
 
 	"penstock/internal/delivery"
 	"penstock/internal/untrusted"
+	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
 )
 
@@ -145,4 +146,20 @@ func TestARebuiltRecordAddsOnlyAFailureThatTheOriginalHasMissed(t *testing.T) {
 
 	rebuilt.countReplays(original.RedeliveryCount + 1)
 	require.Equal(t, 402, merged(rebuilt, original).Status)
+}
+
+func TestResponsesThatAFullDiskHasKeptAreForgottenOnceThereIsSpace(t *testing.T) {
+	fsys := errfs.Wrap(memfs.New(), nil)
+	v := open(t, fsys)
+	require.NoError(t, v.Append(t.Context(), records(1, 1)))
+
+	fsys.Set(noSpace)
+	latest := attemptAfter(time.Hour, 400, "about the rest")
+	require.Error(t, v.NoteReplays(t.Context(), []Change{{ID: record(1).ID, Attempt: &latest, ForgetResponses: true}}))
+	_, responses := responsesIn(t, v, record(1).ID)
+	require.Equal(t, []string{"", "", "about the rest"}, responses)
+
+	fsys.Set(nil)
+	require.NoError(t, v.Maintain())
+	require.NotContains(t, readFile(t, fsys, sealedName(1)), "<later>")
 }

@@ -91,7 +91,10 @@ func (v *Volume) writeReplays(ctx context.Context) error {
 
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.replays = slices.Delete(v.replays, 0, len(replays))
+
+	// After an error, only the changes that erase something are tried again (P14).
+	done := func(c Change) bool { return err == nil || !c.ForgetResponses }
+	v.replays = slices.Concat(slices.DeleteFunc(replays, done), v.replays[len(replays):])
 	v.replaysSince = v.cfg.Now()
 	v.replaysUnsaved = true
 	if v.hasNoted && v.usable() == nil {
