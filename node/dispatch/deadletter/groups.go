@@ -130,15 +130,32 @@ func (t *tally) add(d *fsm.FailedDelivery, now int64) {
 
 // largestCauses returns the maxShown causes with the most events, whether or not they have a group.
 func (t *tally) largestCauses() []delivery.Fingerprint {
-	events := maps.Clone(t.ungrouped)
-	for cause, g := range t.groups {
-		events[cause] = g.Events
+	type count struct {
+		cause  delivery.Fingerprint
+		events uint64
 	}
 
-	causes := slices.SortedFunc(maps.Keys(events), func(a, b delivery.Fingerprint) int {
-		return cmp.Or(cmp.Compare(events[b], events[a]), cmp.Compare(a, b))
-	})
-	return causes[:min(len(causes), maxShown)]
+	// Each letter may have a cause of its own, so keep only the largest instead of sorting them all.
+	var largest []count
+	consider := func(c count) {
+		i, _ := slices.BinarySearchFunc(largest, c, func(a, b count) int {
+			return cmp.Or(cmp.Compare(b.events, a.events), cmp.Compare(a.cause, b.cause))
+		})
+		largest = slices.Insert(largest, i, c)
+		largest = largest[:min(len(largest), maxShown)]
+	}
+	for cause, events := range t.ungrouped {
+		consider(count{cause, events})
+	}
+	for cause, g := range t.groups {
+		consider(count{cause, g.Events})
+	}
+
+	causes := make([]delivery.Fingerprint, len(largest))
+	for i, c := range largest {
+		causes[i] = c.cause
+	}
+	return causes
 }
 
 // shown returns the largest groups, and one for the rest.
