@@ -12,6 +12,9 @@ import (
 	"penstock/internal/delivery"
 )
 
+// ParcelBytes is the most that a Courier should bring to another volume at once, unless it is a single record.
+const ParcelBytes = 2 << 20
+
 // Line is a record as it is stored, with the fields that can be read without parsing it.
 type Line struct {
 	ID string
@@ -70,6 +73,16 @@ func (v *Volume) HandOver(ctx context.Context, c Courier) (removed int, err erro
 		}
 	}
 	return removed, nil
+}
+
+// TakeOver merges the records of another volume that open accepts, and removes those again that were resolved during the write.
+// It may modify records, which must all be of one channel.
+//
+// The channel may exceed its quota a little. Otherwise two full volumes whose nodes have swapped emitters would wait for
+// each other for ever, because each gains space only when the other takes its records.
+func (v *Volume) TakeOver(ctx context.Context, records []Record, open func(*Record) bool) error {
+	_, err := v.mergeOpen(ctx, records, open, overdraft{bytes: 2 * ParcelBytes, files: 2})
+	return err
 }
 
 func (v *Volume) emittersIn(number uint64) []delivery.EmitterRef {

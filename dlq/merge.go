@@ -15,6 +15,11 @@ import (
 
 // Merge is Append for records that the volume may have already, in which case it appends the combination of both.
 func (v *Volume) Merge(ctx context.Context, records []Record) error {
+	return v.mergeRecords(ctx, records, overdraft{})
+}
+
+// mergeRecords is Merge with an overdraft.
+func (v *Volume) mergeRecords(ctx context.Context, records []Record, extra overdraft) error {
 	v.mergeMu.Lock()
 	defer v.mergeMu.Unlock()
 
@@ -25,7 +30,7 @@ func (v *Volume) Merge(ctx context.Context, records []Record) error {
 		}
 	}
 	if len(held) == 0 {
-		return v.Append(ctx, records)
+		return v.appendRecords(ctx, records, extra)
 	}
 
 	// A replay that was written between the read and the append would be superseded.
@@ -44,7 +49,7 @@ func (v *Volume) Merge(ctx context.Context, records []Record) error {
 			records[i].Event = r.Event
 		}
 	}
-	return v.Append(ctx, records)
+	return v.appendRecords(ctx, records, extra)
 }
 
 // withoutEvents reads records, and leaves out their events to save memory.
@@ -58,15 +63,15 @@ func (v *Volume) withoutEvents(ctx context.Context, ids []string) (map[string]Re
 	})
 }
 
-// MergeOpen merges the records that open accepts, and removes those again that were resolved during the write. It returns
+// mergeOpen merges the records that open accepts, and removes those again that were resolved during the write. It returns
 // the number that stay, and may modify records.
-func (v *Volume) MergeOpen(ctx context.Context, records []Record, open func(*Record) bool) (int, error) {
+func (v *Volume) mergeOpen(ctx context.Context, records []Record, open func(*Record) bool, extra overdraft) (int, error) {
 	records = slices.DeleteFunc(records, func(r Record) bool { return !open(&r) })
 	if len(records) == 0 {
 		return 0, nil
 	}
 
-	if err := v.Merge(ctx, records); err != nil {
+	if err := v.mergeRecords(ctx, records, extra); err != nil {
 		return 0, err
 	}
 	chaos.Point("dlq.in_rebuild")

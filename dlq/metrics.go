@@ -37,7 +37,7 @@ func (v *Volume) Stats() (Stats, error) {
 		st.OldestDead = oldest(st.OldestDead, s.oldestDead)
 		st.OldestPoisoned = oldest(st.OldestPoisoned, s.oldestPoisoned)
 	}
-	st.Full = v.rejecting() || v.checkSpace(v.largest(), 4<<10) != nil
+	st.Full = v.rejecting() || v.checkSpace(v.largest(), 4<<10, overdraft{}) != nil
 	return st, nil
 }
 

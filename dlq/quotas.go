@@ -8,22 +8,25 @@ import (
 	"penstock/internal/limit/fairshare"
 )
 
+// overdraft is how far a write may take a channel beyond its quota. The limits of the whole volume still apply.
+type overdraft struct{ bytes, files int64 }
+
 // checkSpace returns ErrFull if n more bytes of a channel do not fit, even after checking for deleted files and compacting.
-func (v *Volume) checkSpace(channel string, n int64) error {
-	if v.over(channel, n) == "" {
+func (v *Volume) checkSpace(channel string, n int64, extra overdraft) error {
+	if v.overWith(channel, n, extra) == "" {
 		return nil
 	}
 
 	if err := v.refresh(); err != nil {
 		return err
 	}
-	if v.over(channel, n) != "" {
+	if v.overWith(channel, n, extra) != "" {
 		if err := v.compact(); err != nil {
 			return err
 		}
 	}
 
-	if bound := v.over(channel, n); bound != "" {
+	if bound := v.overWith(channel, n, extra); bound != "" {
 		return fmt.Errorf("%w for channel %s, which holds %d of %d bytes in %d sealed files: replay or discard its dead letters, or raise dead_letter.%s",
 			ErrFull, channel, v.bytesOf(channel), v.bytes(), len(v.sealed), bound)
 	}
@@ -31,16 +34,20 @@ func (v *Volume) checkSpace(channel string, n int64) error {
 }
 
 // over returns the name of the limit whose quota n more bytes of a channel would exceed, or "".
-func (v *Volume) over(channel string, n int64) string {
+func (v *Volume) over(channel string, n int64) string { return v.overWith(channel, n, overdraft{}) }
+
+func (v *Volume) overWith(channel string, n int64, extra overdraft) string {
 	own := v.bytesOf(channel)
 	fileSize := v.cfg.SegmentBytes
 
 	// A sealed file counts as a full one, because it takes no more records.
 	files := fairshare.Use{Limit: int64(v.cfg.MaxFiles) * fileSize, Used: int64(len(v.sealed))*fileSize + v.active.size, Own: own}
+	fits := func(u fairshare.Use, more, extra int64) bool { return u.Used+more <= u.Limit && u.Fits(more-extra) }
+
 	switch {
-	case !(fairshare.Use{Limit: v.cfg.MaxBytes, Used: v.bytes(), Own: own}).Fits(n):
+	case !fits(fairshare.Use{Limit: v.cfg.MaxBytes, Used: v.bytes(), Own: own}, n, extra.bytes):
 		return "max_bytes"
-	case !files.Fits(min(n, fileSize)): // one append never starts two files
+	case !fits(files, min(n, fileSize), extra.files*fileSize): // one append never starts two files
 		return "max_files"
 	}
 	return ""

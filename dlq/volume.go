@@ -315,6 +315,11 @@ func (v *Volume) checkIdentity() error {
 //
 // After an error, any of the records may have been written. Retrying is safe, because the latest record of an id wins.
 func (v *Volume) Append(ctx context.Context, records []Record) error {
+	return v.appendRecords(ctx, records, overdraft{})
+}
+
+// appendRecords is Append with an overdraft.
+func (v *Volume) appendRecords(ctx context.Context, records []Record, extra overdraft) error {
 	if len(records) == 0 {
 		return nil
 	}
@@ -327,14 +332,14 @@ func (v *Volume) Append(ctx context.Context, records []Record) error {
 		}
 	}
 
-	err = v.appendLines(ctx, lines, records)
+	err = v.appendLines(ctx, lines, records, extra)
 	if errors.Is(err, ErrFull) {
 		v.noteRejection(records[0].Channel, int64(len(lines)))
 	}
 	return err
 }
 
-func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record) error {
+func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record, extra overdraft) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 
@@ -348,7 +353,7 @@ func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record
 		return fmt.Errorf("append to dead-letter volume: not open: %w", v.failing)
 	}
 
-	if err := v.append(records[0].Channel, lines); err != nil {
+	if err := v.append(records[0].Channel, lines, extra); err != nil {
 		v.metrics.writeFailures.Inc()
 		if !errors.Is(err, ErrFull) {
 			v.failing = err
@@ -397,7 +402,7 @@ func (v *Volume) count(s *segment, number uint64, r *Record) {
 }
 
 // append writes lines at the durable end of the active file.
-func (v *Volume) append(channel string, lines []byte) error {
+func (v *Volume) append(channel string, lines []byte, extra overdraft) error {
 	if err := v.checkDirectory(); err != nil {
 		return err
 	}
@@ -409,7 +414,7 @@ func (v *Volume) append(channel string, lines []byte) error {
 			return err
 		}
 	}
-	if err := v.checkSpace(channel, int64(len(lines))); err != nil {
+	if err := v.checkSpace(channel, int64(len(lines)), extra); err != nil {
 		return err
 	}
 

@@ -41,9 +41,6 @@ type refusal struct {
 }
 
 const (
-	// handOverBytes limits a request, unless it has only one record.
-	handOverBytes = 2 << 20
-
 	handOverInterval = time.Second
 	maxHandOverPause = 20 * time.Second
 )
@@ -60,7 +57,7 @@ type HandOver struct {
 	CaughtUp func() bool
 
 	tried    map[delivery.EmitterRef]recipient // in the last round
-	rounds   int                               // in a row with the same recipients
+	rounds   int                               // in a row with the same recipients, since they last took a record
 	retryAt  time.Time
 	failures loop.Failures
 }
@@ -102,6 +99,7 @@ func (h *HandOver) round(ctx context.Context) {
 	h.failures.Note(ctx, errors.Join(err, c.err))
 	if n > 0 {
 		h.Logger.Info("dead-letter records handed over to their owners", "records", n)
+		h.rounds = 0
 	}
 
 	h.rounds++
@@ -144,7 +142,7 @@ func (c *courier) Add(ctx context.Context, line dlq.Line) {
 	}
 
 	node := c.recipients[line.EmitterRef].node
-	if p := c.parcels[node]; p != nil && len(p.lines)+len(line.Bytes) > handOverBytes {
+	if p := c.parcels[node]; p != nil && len(p.lines)+len(line.Bytes) > dlq.ParcelBytes {
 		c.send(ctx, node)
 	}
 	if !c.Wants(line.EmitterRef) {
@@ -160,7 +158,7 @@ func (c *courier) Add(ctx context.Context, line dlq.Line) {
 	p.ids[line.EmitterRef] = append(p.ids[line.EmitterRef], line.ID)
 }
 
-// isNeeded is needed for a line. It parses only those that aren't open dead letters, because parsing is slow.
+// isNeeded reports whether the line describes an unfinished delivery. Parsing is slow, so it first looks for an open dead letter.
 func (c *courier) isNeeded(line dlq.Line) bool {
 	if c.Machine.FindLetter(line.ID).Open {
 		return true
@@ -244,7 +242,7 @@ func (s *Service) takeOverEmitter(ctx context.Context, ref delivery.EmitterRef, 
 		return errMovedAgain
 	}
 
-	if _, err := s.deps.Volume.MergeOpen(ctx, records, func(r *dlq.Record) bool { return needed(m, r) }); err != nil {
+	if err := s.deps.Volume.TakeOver(ctx, records, func(r *dlq.Record) bool { return needed(m, r) }); err != nil {
 		return err
 	}
 

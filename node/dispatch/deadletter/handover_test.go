@@ -206,13 +206,60 @@ func TestARecordSurvivesIfItsEmitterReturnsDuringTheHandOver(t *testing.T) {
 
 func TestLargeRecordsTravelInSeveralRequests(t *testing.T) {
 	v := newVolumes(newCut(t), dlq.Config{})
-	large := strings.Repeat("x", handOverBytes*2/3)
+	large := strings.Repeat("x", dlq.ParcelBytes*2/3)
 	ids := []string{v.reject(1, large), v.reject(3, large), v.reject(4, large)}
 
 	v.moveTo("n2")
 	v.work("n1")
 	require.Equal(t, len(ids), v.calls)
 	require.Equal(t, len(ids), v.volume("n2").Len())
+}
+
+// Each volume is a little over half full, so the rebuilds fill both before a record has moved.
+func TestFullNodesCanSwapTheirEmitters(t *testing.T) {
+	t.Run("max_bytes", func(t *testing.T) { swapEmitters(t, dlq.Config{MaxBytes: 32 << 20, SegmentBytes: 4 << 20}) })
+	t.Run("max_files", func(t *testing.T) { swapEmitters(t, dlq.Config{MaxFiles: 16, SegmentBytes: 2 << 20}) })
+}
+
+func swapEmitters(t *testing.T, cfg dlq.Config) {
+	const events = 280
+
+	b := testbed.New(t)
+	stdout := func(name string) spec.Emitter {
+		return spec.Emitter{Name: name, Kind: spec.KindStdout, Stdout: &spec.Stdout{}}
+	}
+	b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Emitters: []spec.Emitter{stdout("a"), stdout("b")}})
+	owned := map[string]fsm.EmitterInfo{"n1": b.Own(b.Emitter("c", "a"), "n1"), "n2": b.Own(b.Emitter("c", "b"), "n2")}
+	v := newVolumes(&cut{Bed: b}, cfg)
+
+	large := testbed.Event("k")
+	large.ServerID = true
+	large.Data = []byte(`"` + strings.Repeat("x", 64<<10) + `"`)
+	for seq := uint64(1); seq <= events; seq++ {
+		var at event.Position
+		at.Index, _ = b.Commit(b.RequestOf("c", large))
+
+		for node, e := range owned {
+			r := dlq.Record{ID: b.Machine.DeadLetterID(e.EmitterRef, at), State: dlq.Dead, At: b.Now(), Event: large}
+			r.Channel, r.EmitterRef, r.Seq, r.Position = "c", e.EmitterRef, seq, at
+			require.NoError(t, v.volume(node).Merge(t.Context(), []dlq.Record{r}))
+			require.Equal(t, command.OK, b.Report(e, command.Outcome{First: seq, Last: seq, Kind: delivery.Dead, Positions: []event.Position{at}}))
+		}
+	}
+
+	b.Own(owned["n1"], "n2")
+	b.Own(owned["n2"], "n1")
+	for _, node := range []string{"n1", "n2"} {
+		v.nodes[node].keeper.Upkeep(t.Context())
+		require.True(t, v.volume(node).Rejecting())
+	}
+
+	for range 10 {
+		v.work("n1", "n2")
+	}
+	require.Equal(t, []delivery.EmitterRef{owned["n2"].EmitterRef}, v.volume("n1").Emitters())
+	require.Equal(t, []delivery.EmitterRef{owned["n1"].EmitterRef}, v.volume("n2").Emitters())
+	require.Equal(t, []int{events, events}, []int{v.volume("n1").Len(), v.volume("n2").Len()})
 }
 
 // withParkedBatch returns nodes whose state has a parked batch of three events, and whose volumes are empty.
