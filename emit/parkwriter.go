@@ -8,8 +8,8 @@ import (
 // A parked event gets a record too, because it may wait for days, and the log doesn't have the destination's response. As
 // for a dead letter, the record is fsynced before the outcome is proposed.
 //
-// But the event stays pending, and the emitter can go on without its record. So a failed write is skipped, and a full volume
-// never stops a channel that parks. The owner rebuilds the record once there is space.
+// But the event stays pending, and the emitter can go on without its record. So a failed write is skipped, and the owner
+// rebuilds the record once there is space. These records count towards the channel's quota, so they can leave none for poison.
 
 // parkWriter holds the records of parked batches until they are written, one write at a time. The loop goroutine owns it.
 type parkWriter struct {

@@ -26,7 +26,7 @@ import (
 // outcomeTimeout limits how long the node tries to commit an outcome.
 const outcomeTimeout = 10 * time.Second
 
-// MaxTargets is the number of targets that a record should list at most.
+// MaxTargets is the number of targets that the record of a rejected action lists at most.
 const MaxTargets = 50
 
 // ErrNoIntent means that an action did not start, because its intent was not committed (P9).
