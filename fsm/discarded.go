@@ -184,6 +184,51 @@ func (m *Machine) Discarded(ref delivery.EmitterRef, seq uint64, source, id stri
 	return seq <= e.discards.cancelled.lastSeq[shortKey(&key)]
 }
 
+// DiscardCount returns the emitter's count of discarded deliveries, which grows whenever DiscardBlocks gains an event.
+func (m *Machine) DiscardCount(ref delivery.EmitterRef) uint64 {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+
+	if e := m.mu.emitter(ref); e != nil {
+		return e.discarded
+	}
+	return 0
+}
+
+// DiscardBlock is a set of the sequence numbers in First..Last.
+type DiscardBlock struct {
+	First uint64
+	words [blockBits / 64]uint64
+}
+
+// Last returns the highest sequence number that the block can hold.
+func (b *DiscardBlock) Last() uint64 { return b.First + blockBits - 1 }
+
+// Has reports whether seq is in the set.
+func (b *DiscardBlock) Has(seq uint64) bool {
+	return b.First <= seq && seq <= b.Last() && b.words[seq%blockBits/64]>>(seq%64)&1 == 1
+}
+
+// Add adds seq, which must be in First..Last.
+func (b *DiscardBlock) Add(seq uint64) { b.words[seq%blockBits/64] |= 1 << (seq % 64) }
+
+// DiscardBlocks returns the emitter's marked discards in ascending order, beginning with the block of the sequence number from.
+func (m *Machine) DiscardBlocks(ref delivery.EmitterRef, from uint64) (blocks []DiscardBlock) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+
+	e := m.mu.emitter(ref)
+	if e == nil {
+		return nil
+	}
+
+	at, _ := e.discards.find(from / blockBits)
+	for _, b := range e.discards.marked[at:] {
+		blocks = append(blocks, DiscardBlock{First: b.number * blockBits, words: b.words})
+	}
+	return blocks
+}
+
 // LostDiscards returns the range of events for which Discarded may wrongly report false, because they may have been discarded or
 // cancelled before secondLevel, or because there were too many cancellations to remember. It is empty if First > Last.
 func (m *Machine) LostDiscards(ref delivery.EmitterRef) Batch {

@@ -8,10 +8,13 @@ import (
 	"sync"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"penstock/dlq"
 	"penstock/emit"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/loop"
 	"penstock/node/dispatch/routing"
 	"penstock/node/storage/logread"
@@ -39,7 +42,7 @@ type Records interface {
 	NoteReplays(ctx context.Context, failed []dlq.Change) error
 }
 
-// Deps are the parts a Service works with. All but the last two are required.
+// Deps are the parts a Service works with. All but the last three are required.
 type Deps struct {
 	NodeID  string
 	Machine *fsm.Machine
@@ -51,9 +54,9 @@ type Deps struct {
 	Records Records
 	Logger  *slog.Logger
 
-	// PageEvents replaces the number of events in a page of a move task, and PendingKeys the number of pending keys that a
-	// job remembers. Only tests set them.
-	PageEvents, PendingKeys int
+	// PageEvents replaces the number of events in a page of a move task. PendingKeys and DiscardedCopies replace how many of
+	// those a job remembers. Only tests set them.
+	PageEvents, PendingKeys, DiscardedCopies int
 }
 
 // Service runs and previews jobs. It is safe for concurrent use.
@@ -63,12 +66,14 @@ type Service struct {
 	history *logread.Reader
 	// running has the ids of the jobs that may have attempts on this node.
 	running sync.Map
+	copies  *lru.Cache[delivery.EmitterRef, *discardedCopies]
 }
 
 // New returns a Service.
 func New(deps Deps) *Service {
 	deps.PageEvents = cmp.Or(deps.PageEvents, defaultPageEvents)
-	return &Service{deps: deps, history: logread.New(deps.Log, deps.Machine, cacheBytes)}
+	copies, _ := lru.New[delivery.EmitterRef, *discardedCopies](cachedEmitters) // fails only for a size below 1
+	return &Service{deps: deps, history: logread.New(deps.Log, deps.Machine, cacheBytes), copies: copies}
 }
 
 // Run works on the jobs that send to one emitter until ctx ends. Call it on the emitter's owner, with the arguments
