@@ -11,6 +11,13 @@ import (
 // overdraft is how far a write may take a channel beyond its quota. The limits of the whole volume still apply.
 type overdraft struct{ bytes, files int64 }
 
+// marginOfParked is the negative overdraft of parked events. An emitter goes on without their records, so they must not take
+// the last space from its dead letters and poison, which would block it.
+func (v *Volume) marginOfParked() overdraft {
+	const share = 8
+	return overdraft{bytes: -v.cfg.MaxBytes / share, files: -int64(v.cfg.MaxFiles) / share}
+}
+
 // checkSpace returns ErrFull if n more bytes of a channel do not fit, even after checking for deleted files and compacting.
 func (v *Volume) checkSpace(channel string, n int64, extra overdraft) error {
 	if v.overWith(channel, n, extra) == "" {

@@ -125,3 +125,26 @@ func TestTheVolumeIsFullWhileItRejectsALargeRecord(t *testing.T) {
 	require.NoError(t, err)
 	require.False(t, full(), "there is space again")
 }
+
+// An emitter goes on without the record of a parked event, but not without that of a dead letter or of poison.
+func TestTheRecordsOfParkedEventsLeaveSpaceForDeadLetters(t *testing.T) {
+	for name, bound := range map[string]func(*Config){
+		"max_bytes": func(c *Config) { c.MaxBytes = 1 << 20 },
+		"max_files": func(c *Config) { c.MaxFiles, c.SegmentBytes = 8, 128<<10 },
+	} {
+		w := &writer{Volume: open(t, memfs.New(), bound), t: t}
+
+		var err error
+		for ; err == nil; w.n++ {
+			parked := record(w.n)
+			parked.Channel, parked.State = "c", Parked
+			err = w.Append(t.Context(), []Record{parked})
+		}
+		require.ErrorIs(t, err, ErrFull, name)
+		require.False(t, w.Rejecting(), name)
+
+		for range 20 {
+			require.NoError(t, w.write("c"), name)
+		}
+	}
+}

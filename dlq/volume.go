@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -330,6 +331,10 @@ func (v *Volume) appendRecords(ctx context.Context, records []Record, extra over
 		if lines, err = records[i].AppendLine(lines); err != nil {
 			return err
 		}
+	}
+
+	if extra == (overdraft{}) && !slices.ContainsFunc(records, func(r Record) bool { return r.State != Parked }) {
+		extra = v.marginOfParked()
 	}
 
 	err = v.appendLines(ctx, lines, records, extra)

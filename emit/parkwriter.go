@@ -9,7 +9,7 @@ import (
 // for a dead letter, the record is fsynced before the outcome is proposed.
 //
 // But the event stays pending, and the emitter can go on without its record. So a failed write is skipped, and the owner
-// rebuilds the record once there is space. These records count towards the channel's quota, so they can leave none for poison.
+// rebuilds the record once there is space.
 
 // parkWriter holds the records of parked batches until they are written, one write at a time. The loop goroutine owns it.
 type parkWriter struct {
