@@ -275,14 +275,12 @@ func fetchAcrossGap(frozen *store, request chain.Request) (*chain.Fetched, error
 		return fetched, err
 	}
 
+	// As in restoreSaved, there is nothing to compare with if the cluster relies on a clone's upload of entries that both have.
 	request.History = ""
 	own, ownErr := chain.Fetch(ctx, readerOf(frozen.withoutClones()), request)
-	if ownErr != nil {
-		return nil, errors.Join(err, ownErr)
-	}
 	for _, history := range advised {
 		request.History = history.Link
-		if fetched, err := chain.Fetch(ctx, readerOf(frozen), request); err == nil && fetched.Header.StateHash == own.Header.StateHash {
+		if fetched, err := chain.Fetch(ctx, readerOf(frozen), request); err == nil && (ownErr != nil || fetched.Header.StateHash == own.Header.StateHash) {
 			return fetched, nil
 		}
 	}
