@@ -26,6 +26,11 @@ func (f Filter) Matches(r *fsm.AuditRecord) bool {
 	if (f.Actor != "" && r.Actor != f.Actor) || (f.Result != "" && r.Result != f.Result) {
 		return false
 	}
+
+	// A record has only the start of a long id.
+	if id, isEvent := strings.CutPrefix(f.Target, EventPrefix); isEvent {
+		f.Target = EventTarget(id)
+	}
 	return f.Target == "" || slices.ContainsFunc(targetsIn(r.Action, r.Targets), func(target string) bool {
 		rest, ok := strings.CutPrefix(target, f.Target)
 		return ok && (rest == "" || rest[0] == '/')
