@@ -41,10 +41,6 @@ the nodes in --addr have, names what is missing, and fails. With --file, a faile
 			}
 
 			f.Channel, f.Emitter = t.channel, t.emitter
-			if isStuck(f.State) {
-				return fmt.Errorf("%s events are still pending, so they have no records to export; `penstock tail` prints events", f.State)
-			}
-
 			if file == "" {
 				return a.export(cmd.Context(), f, a.payloadOut())
 			}
@@ -53,7 +49,7 @@ the nodes in --addr have, names what is missing, and fails. With --file, a faile
 	}
 
 	addSelector(c, &f.Selector)
-	c.Flag("state").Usage = "only events in this state: dead or poison"
+	c.Flag("state").Usage = "only events in this state: dead, poison or parked; without it, parked events are left out"
 	c.Flags().StringVar(&file, "file", "", "write to this new file (mode 0600), which is named FILE.part until it is complete")
 	return c
 }

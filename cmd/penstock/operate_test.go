@@ -57,6 +57,15 @@ func TestExportNeedsOneRequestToOneNode(t *testing.T) {
 	require.Equal(t, []string{"GET /v1/dlq/export"}, f.requests)
 }
 
+func TestExportTakesParkedEvents(t *testing.T) {
+	const records = "{\"id\":\"a\",\"state\":\"parked\"}\n"
+	f := newFake(t, map[string]string{"GET /v1/dlq/export": records})
+
+	code, out, errs := cli(t, f, "", "dlq", "export", "--state", "parked")
+	require.Zero(t, code, errs)
+	require.Equal(t, records, out)
+}
+
 func TestExportWithAnOwnerDownPrintsTheRestAndNamesWhatIsMissing(t *testing.T) {
 	const list = `{"dead_letters":[{"id":"a","owner":"n1"},{"id":"b","owner":"n2"},{"id":"c","channel":"orders","emitter":"mail","owner":"n3"}]}`
 	const a, b = "{\"id\":\"a\"}\n", "{\"id\":\"b\"}\n"
