@@ -195,7 +195,7 @@ func (p *page) group(g apitype.Group, s apitype.Selector) {
 
 	switch {
 	case g.Selector == nil:
-		p.paragraph("  ", "These get groups of their own once the larger ones are gone. This lists the events of all causes:")
+		p.paragraph("  ", "There are too many causes to show, so select these with --error or --type. This lists the events of all causes:")
 	case isStuck(g.State):
 		p.paragraph("  ", "This resends all of the emitter's retrying and parked events:")
 	}
