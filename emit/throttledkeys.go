@@ -13,6 +13,9 @@ import (
 // not suffice, because order none has none, and a batch that is given up leaves them.
 type throttledKeys map[uint64]time.Time
 
+// maxThrottledKeys bounds their memory. Beyond it, only the rate-limited batch itself waits.
+const maxThrottledKeys = 65_536
+
 // expire forgets a key a second after its wait, so that a key stays listed while it is rate-limited again and again.
 func (k throttledKeys) expire(now time.Time) {
 	maps.DeleteFunc(k, func(_ uint64, until time.Time) bool { return now.Sub(until) > time.Second })
@@ -34,7 +37,7 @@ func commonKey(order spec.Order, deliveries []Delivery) uint64 {
 // noteResponse throttles the key of the batch if its attempt at the given time was rate-limited.
 func (p *push) noteResponse(batch *trackedBatch, at time.Time, class delivery.Class, retryAfter time.Duration) {
 	p.setLimited(batch, target.RateLimited(class, retryAfter))
-	if !batch.pushed.limited || batch.key == 0 || len(p.chooser.throttled) >= p.cfg.MaxWaiting {
+	if !batch.pushed.limited || batch.key == 0 || len(p.chooser.throttled) >= maxThrottledKeys {
 		return
 	}
 
