@@ -222,7 +222,8 @@ func TestJobLeavesARateLimitedKeyAlone(t *testing.T) {
 	g.awaitOutput(`"delivered": *[12]`, "job", "list", "-o", "json")
 	time.Sleep(time.Second)
 	out, _ := g.run(0, "", "job", "list", "-o", "json")
-	require.Regexp(t, `"pending": *2`, out, "the cursor waits at the second event, and has not reached the third")
+	require.Regexp(t, `"delivered": *1`, out, "the second event waits for its key")
+	require.Regexp(t, `"pending": *1`, out, "the third is counted as too early meanwhile")
 }
 
 func TestJobShowsWhyItWaits(t *testing.T) {
