@@ -97,13 +97,13 @@ func TestADryRunSeesTheCopiesThatWereDiscardedSinceTheLastOne(t *testing.T) {
 		for discarded := uint64(1); discarded <= 3; discarded++ {
 			h.addCopy(discarded, "e")
 			h.purge()
-			p, err := service.Preview(t.Context(), &j, 10)
+			p, err := service.Preview(t.Context(), &j, Preview{}, 10)
 			require.NoError(t, err)
 			require.Equal(t, [2]uint64{3 - discarded, discarded}, [2]uint64{p.Selected, p.Discarded})
 		}
 
 		j.SkipDiscarded = false
-		p, err := service.Preview(t.Context(), &j, 10)
+		p, err := service.Preview(t.Context(), &j, Preview{}, 10)
 		require.NoError(t, err)
 		require.EqualValues(t, 3, p.Selected)
 	})
@@ -120,7 +120,7 @@ func TestARangeFailsTheEventsBeforeMoreDiscardedCopiesThanItCanRemember(t *testi
 
 		j, service := h.job(), h.service(h.log)
 		service.deps.DiscardedCopies = 2
-		p, err := service.Preview(t.Context(), &j, 10)
+		p, err := service.Preview(t.Context(), &j, Preview{}, 10)
 		require.NoError(t, err)
 
 		// Only the copy of event 3 is remembered, and only the last event comes after those that are not.
@@ -162,7 +162,7 @@ func TestADryRunContinuesASearchForCopiesThatOutlastsARequest(t *testing.T) {
 			require.LessOrEqual(t, request, purged/perRequest+1)
 
 			var err error
-			p, err = service.ContinuePreview(endsAfterReading{t.Context(), copies, copies.progress.Load() + perRequest}, &j, p, 10)
+			p, err = service.Preview(endsAfterReading{t.Context(), copies, copies.progress.Load() + perRequest}, &j, p, 10)
 			require.NoError(t, err)
 			require.Equal(t, request <= purged/perRequest, p.Searching)
 			require.NotZero(t, p.Next, "a cursor needs it")
