@@ -199,8 +199,9 @@ func TestEveryWayToListDeadLettersShowsTheSameOnes(t *testing.T) {
 		requireSame(w, where(all, func(l FailedDelivery) bool { return l.State == StatePoison }), w.m.DeadLetters("", "", StatePoison), "the poison")
 
 		replayable := where(all, func(l FailedDelivery) bool {
-			j, busy := w.m.JobOf(l.EmitterRef)
-			inJob := busy && !j.FromLog && j.EmitterRef == l.EmitterRef
+			inJob := slices.ContainsFunc(w.m.Jobs(), func(j Job) bool {
+				return (!j.State.Final() || j.Stopping) && !j.FromLog && !j.Move && j.EmitterRef == l.EmitterRef
+			})
 			return l.State == StateDead && !l.Rejected && int(l.Redeliveries) < l.MaxRetries && !inJob
 		})
 		requireSame(w, replayable, w.paged(LetterQuery{Limit: 50, Replayable: true}), "the letters for a scheduled replay")
