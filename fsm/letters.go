@@ -190,6 +190,9 @@ type FailedDelivery struct {
 	cluster, batch [16]byte
 }
 
+// FailedAt returns the stamp by which d is selected. That of a stuck batch is its first failure, so further attempts don't change it.
+func (d *FailedDelivery) FailedAt() int64 { return cmp.Or(d.Stamp, d.StuckSince) }
+
 // NeverSent reports whether d is poison that was left out of its batch, and so has no verdict of its emitter's
 // selection. invalid is the poison flag of its event.
 func (d *FailedDelivery) NeverSent(invalid bool) bool {
@@ -297,6 +300,8 @@ type LetterQuery struct {
 	// Replayable selects only letters fit for a scheduled replay: dead, not rejected, and below max_retries. An
 	// emitter has none while a job reads its dead letters.
 	Replayable bool
+	// WithParked makes a query without a State return the parked batches too, among the letters and in log order.
+	WithParked bool
 }
 
 // FailedDeliveryPage returns up to q.Limit open dead letters after the cursor, the next cursor, and whether more follow.
@@ -385,6 +390,10 @@ func (s *state) openLetters(e *emitter, q LetterQuery, after uint64) func(func(F
 	if q.State == StateParked || q.State == StateRetrying {
 		return e.stuckLetters(q.State, after)
 	}
+	if q.WithParked && q.State == "" && len(e.retries) > 0 {
+		q.WithParked = false
+		return mergeBySeq(s.openLetters(e, q, after), e.stuckLetters(StateParked, after))
+	}
 
 	return func(yield func(FailedDelivery) bool) {
 		for _, d := range e.letters[max(e.lettersAt(after)-1, 0):] {
@@ -404,6 +413,30 @@ func (s *state) openLetters(e *emitter, q LetterQuery, after uint64) func(func(F
 					return
 				}
 			}
+		}
+	}
+}
+
+// mergeBySeq merges two ascending sequences.
+func mergeBySeq(a, b iter.Seq[FailedDelivery]) iter.Seq[FailedDelivery] {
+	return func(yield func(FailedDelivery) bool) {
+		pull, stop := iter.Pull(b)
+		defer stop()
+
+		next, more := pull()
+		for d := range a {
+			for ; more && next.Seq < d.Seq; next, more = pull() {
+				if !yield(next) {
+					return
+				}
+			}
+			if !yield(d) {
+				return
+			}
+		}
+
+		for more && yield(next) {
+			next, more = pull()
 		}
 	}
 }

@@ -89,23 +89,44 @@ func (e *emitter) pendingIn(b Batch) (n int) {
 	return n
 }
 
-// stuckLetters iterates in log order over the stuck batches in the given state that start above after.
+// stuckLetters iterates in log order over the stuck batches in the given state whose first pending event is above after.
 func (e *emitter) stuckLetters(state string, after uint64) func(func(FailedDelivery) bool) {
 	return func(yield func(FailedDelivery) bool) {
+		straddling, _ := e.batches.find(after)
+
 		var firsts []uint64
 		for first, t := range e.retries {
-			if first > after && e.stuckState(t) == state {
+			if (first > after || first == straddling.First) && e.stuckState(t) == state {
 				firsts = append(firsts, first)
 			}
 		}
 		slices.Sort(firsts)
 
 		for _, first := range firsts {
-			if l, ok := e.stuckLetter(first); ok && !yield(l) {
+			if l, ok := e.stuckLetter(first); ok && l.Seq > after && !yield(l) {
 				return
 			}
 		}
 	}
+}
+
+// StuckMembers returns the sequence numbers of the pending events in the batch that contains seq, in ascending order.
+func (m *Machine) StuckMembers(ref delivery.EmitterRef, seq uint64) (members []uint64) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+
+	e := m.mu.emitter(ref)
+	if e == nil {
+		return nil
+	}
+
+	b, ok := e.batches.find(seq)
+	for member := b.First; ok && member <= b.Last; member++ {
+		if !e.has(member) {
+			members = append(members, member)
+		}
+	}
+	return members
 }
 
 // StuckAt returns the stuck batch that contains seq.

@@ -10,6 +10,7 @@ type Selector struct {
 	State string `json:"state,omitempty"`
 	Type  string `json:"type,omitempty"`  // of the event, or a prefix such as order.*
 	Error string `json:"error,omitempty"` // a status (404), a range (4xx) or a class (transient)
+	Key   string `json:"key,omitempty"`   // the order key of the event
 
 	// Fingerprint selects the dead letters of the Group with this fingerprint.
 	Fingerprint string `json:"fingerprint,omitempty"`

@@ -1,6 +1,9 @@
 package command
 
-import "penstock/fsm/internal/wire"
+import (
+	"penstock/event"
+	"penstock/fsm/internal/wire"
+)
 
 // JobStartWith is a JobStart with the options that feature level 2 has added. A job without them still starts with a JobStart.
 type JobStartWith struct {
@@ -13,27 +16,73 @@ type JobStartWith struct {
 type JobOptions struct {
 	// SkipDiscarded leaves out the events that the receiving emitter remembers as discarded.
 	SkipDiscarded bool
+
+	// Poison selects poison like dead letters. Unlike with Force, the job doesn't send what is still invalid or has been overtaken.
+	Poison bool
+	// Parked selects parked batches beside the dead letters, and OnlyParked instead of them.
+	Parked, OnlyParked bool
+	// Key, unless it is zero, selects the events of one order key.
+	Key KeyDigest
+}
+
+// KeyDigest stands for an order key, which may be personal data and so must not outlive its events in a job's row.
+type KeyDigest [16]byte
+
+// DigestOf returns the digest of an order key of the channel with this IDKey.
+func DigestOf(channel event.IDKey, orderKey string) KeyDigest {
+	return channel.Sum("job order key", []byte(orderKey))
 }
 
 // The flags of JobOptions. An option with a value gets a flag too, which announces that value.
 const (
 	jobSkipDiscarded = 1 << iota
+	jobPoison
+	jobParked
+	jobOnlyParked
+	jobHasKey
 )
 
 func (o JobOptions) flags() (flags uint64) {
 	if o.SkipDiscarded {
 		flags |= jobSkipDiscarded
 	}
+	if o.Poison {
+		flags |= jobPoison
+	}
+	if o.Parked {
+		flags |= jobParked
+	}
+	if o.OnlyParked {
+		flags |= jobOnlyParked
+	}
+	if o.Key != (KeyDigest{}) {
+		flags |= jobHasKey
+	}
 	return flags
 }
 
-// AppendJobOptions appends the encoding used in the command and in rows: | flags n |.
-func AppendJobOptions(dst []byte, o JobOptions) []byte { return wire.AppendUint(dst, o.flags()) }
+// AppendJobOptions appends the encoding used in the command and in rows: | flags n | with the flag 16: key [16] |.
+func AppendJobOptions(dst []byte, o JobOptions) []byte {
+	dst = wire.AppendUint(dst, o.flags())
+	if o.flags()&jobHasKey != 0 {
+		dst = append(dst, o.Key[:]...)
+	}
+	return dst
+}
 
 // ReadJobOptions is the inverse of AppendJobOptions.
 func ReadJobOptions(r *wire.Reader) JobOptions {
 	flags := r.Uint()
-	o := JobOptions{SkipDiscarded: flags&jobSkipDiscarded != 0}
+	o := JobOptions{
+		SkipDiscarded: flags&jobSkipDiscarded != 0,
+		Poison:        flags&jobPoison != 0,
+		Parked:        flags&jobParked != 0,
+		OnlyParked:    flags&jobOnlyParked != 0,
+	}
+	if flags&jobHasKey != 0 {
+		copy(o.Key[:], r.Raw(len(o.Key)))
+	}
+
 	if flags != o.flags() {
 		r.Fail("job options %d", flags)
 	}

@@ -124,7 +124,7 @@ func (a *backend) mayChooseDestination(actor access.Actor, from, to fsm.EmitterI
 // startMove starts a task that authorizeMove has returned.
 func (a jobAPI) startMove(ctx context.Context, action audit.Action, start command.JobStart, interval time.Duration) (fsm.Job, *problem) {
 	start.Interval = int64(interval)
-	j, result := a.deps.Machine.PlanJobAt(start, a.deps.Cluster.Now().UnixNano())
+	j, result := a.deps.Machine.PlanJobAt(start, command.JobOptions{}, a.deps.Cluster.Now().UnixNano())
 	if result.Status != command.OK {
 		return j, a.reject(ctx, action, jobConflict(result.Message))
 	}
