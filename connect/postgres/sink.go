@@ -234,7 +234,7 @@ func (s *sink) bisect(ctx context.Context, batch *plugin.SinkBatch, deliveries [
 
 	if len(deliveries) == 1 {
 		results = []*plugin.Result{plugin.Failed(r.class, err)}
-		parked := batch.Parks && r.class == plugin.ClassPermanent
+		parked := batch.Parks && r.class != plugin.ClassTransient
 		retriedInOrder := batch.Ordered && r.class == plugin.ClassTransient
 		if parked || retriedInOrder {
 			// The event stays pending, so later ones must not overtake it.

@@ -93,7 +93,10 @@ func testBadRows(t *testing.T, db *pgtest.Server) {
 	db.SQL(`ALTER TABLE "Bad rows" ADD CONSTRAINT picky CHECK (ce_id <> '4')`)
 	batch := suite.Batch(1, "1", `"\u0000"`, "3", "4", "5")
 	batch.Ordered, batch.Parks = true, true
-	require.Equal(t, "delivered poison delivered permanent transient", suite.Deliver(t, sink, batch))
+	require.Equal(t, "delivered poison transient transient transient", suite.Deliver(t, sink, batch))
+	rest := suite.Batch(3, "3", "4", "5")
+	rest.Ordered, rest.Parks = true, true
+	require.Equal(t, "delivered permanent transient", suite.Deliver(t, sink, rest))
 	batch.Parks = false
 	require.Equal(t, "already_there poison already_there permanent delivered", suite.Deliver(t, sink, batch))
 	db.SQL(`ALTER TABLE "Bad rows" DROP CONSTRAINT picky`)

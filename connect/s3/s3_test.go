@@ -109,6 +109,22 @@ func TestSchemaThatChangesBetweenAttemptsLosesNothing(t *testing.T) {
 		`SELECT ce_event->>'id', n, ok, s, tags, epoch_ms(ce_time) FROM read_parquet('*.parquet', union_by_name = true) ORDER BY ce_seq`))
 }
 
+func TestPoisonHoldsBackTheLaterEventsIfTheChannelParks(t *testing.T) {
+	systems.Only(t)
+	server := s3test.New(t)
+	sink := open(t, server.Addr, "parquet")
+	batch := suite.Batch(1, `{"n": 1}`, `{"n": 2.5}`, `{"n": 3}`)
+	batch.Ordered, batch.Parks = true, true
+
+	prepare(t, sink, "", suite.Map{"n": "integer"})
+	require.Equal(t, "delivered poison transient", suite.Deliver(t, sink, batch))
+	batch.Deliveries = batch.Deliveries[1:]
+	require.Equal(t, "poison transient", suite.Deliver(t, sink, batch))
+
+	prepare(t, sink, "", suite.Map{"n": "number"})
+	require.Equal(t, "delivered delivered", suite.Deliver(t, sink, batch))
+}
+
 func TestTLSIsVerifiedAndTheCheckQuotesTheServer(t *testing.T) {
 	systems.Only(t)
 	cert, key := suite.Certificate(t, "s3")

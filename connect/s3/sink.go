@@ -72,6 +72,15 @@ func (o outcomes) set(seqs []uint64, r *plugin.Result) {
 	}
 }
 
+// holdBackAfterFailure fails the open deliveries behind the first failed one, which stays pending and must not be overtaken.
+func (o outcomes) holdBackAfterFailure(deliveries []*plugin.Delivery) {
+	first := slices.IndexFunc(deliveries, func(d *plugin.Delivery) bool { return o[d.Seq].GetStatus() == plugin.StatusFailed })
+	heldBack := plugin.Failed(plugin.ClassTransient, errors.New("an earlier event was rejected"))
+	for _, d := range o.open(deliveries[first:]) {
+		o[d.Seq] = heldBack
+	}
+}
+
 // open returns the deliveries without a result.
 func (o outcomes) open(deliveries []*plugin.Delivery) []*plugin.Delivery {
 	if len(o) == 0 {
@@ -101,10 +110,10 @@ func (s *sink) Deliver(ctx context.Context, batch *plugin.SinkBatch) ([]*plugin.
 		for n < len(rest) && s.folderOf(rest[n]) == folder {
 			n++
 		}
-		if err := s.complete(ctx, folder+id, rest[:n], known); err != nil {
+		if err := s.complete(ctx, folder+id, rest[:n], known, batch); err != nil {
 			return nil, err
 		}
-		rest = rest[n:]
+		rest = known.open(rest[n:])
 	}
 
 	results := make([]*plugin.Result, len(batch.Deliveries))
@@ -124,10 +133,10 @@ func (s *sink) folderOf(d *plugin.Delivery) string {
 // complete writes the pending deliveries to the object FIRST.EXT. If that object exists, it may hold only some of them,
 // because an earlier attempt can have had fewer events. The rest then go to FIRST-1.EXT, and so on. Every writer tries
 // these names in order and omits the events of earlier objects, so no event is stored twice.
-func (s *sink) complete(ctx context.Context, first string, pending []*plugin.Delivery, known outcomes) error {
+func (s *sink) complete(ctx context.Context, first string, pending []*plugin.Delivery, known outcomes, batch *plugin.SinkBatch) error {
 	name := first
 	for part := 1; len(pending) > 0; part++ {
-		if err := s.write(ctx, name+s.format.extension(), pending, known); err != nil {
+		if err := s.write(ctx, name+s.format.extension(), pending, known, batch); err != nil {
 			return err
 		}
 
@@ -138,8 +147,16 @@ func (s *sink) complete(ctx context.Context, first string, pending []*plugin.Del
 }
 
 // write creates one object or, if it already exists, finds out which events it holds. It records the results in known.
-func (s *sink) write(ctx context.Context, name string, deliveries []*plugin.Delivery, known outcomes) error {
+func (s *sink) write(ctx context.Context, name string, deliveries []*plugin.Delivery, known outcomes, batch *plugin.SinkBatch) error {
+	resultsBefore := len(known)
 	body, err := s.encode(ctx, deliveries, known)
+	if foundPoison := len(known) > resultsBefore; err == nil && foundPoison && batch.Parks {
+		known.holdBackAfterFailure(batch.Deliveries)
+		if deliveries = known.open(deliveries); len(deliveries) == 0 {
+			return nil
+		}
+		body, err = s.encode(ctx, deliveries, known)
+	}
 	if err != nil {
 		return fmt.Errorf("encode %s: %w", name, err)
 	}

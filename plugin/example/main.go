@@ -150,6 +150,9 @@ func (s *sink) Deliver(_ context.Context, batch *plugin.SinkBatch) ([]*plugin.Re
 	for _, d := range batch.Deliveries {
 		if len(d.Event.Data) == 0 {
 			results = append(results, plugin.Failed(plugin.ClassPoison, errors.New("the event has no data")))
+			if batch.Parks {
+				break // The event stays pending, so the later ones must not overtake it.
+			}
 			continue
 		}
 
@@ -157,6 +160,10 @@ func (s *sink) Deliver(_ context.Context, batch *plugin.SinkBatch) ([]*plugin.Re
 			return nil, err // the node tries the whole batch again
 		}
 		results = append(results, plugin.Delivered())
+	}
+
+	for len(results) < len(batch.Deliveries) {
+		results = append(results, plugin.Failed(plugin.ClassTransient, errors.New("an earlier event failed")))
 	}
 	return results, s.dir.Sync()
 }

@@ -84,7 +84,7 @@ const (
 	Class_CLASS_PERMANENT Class = 1
 	// The destination rejects the credentials. The host tries again.
 	Class_CLASS_AUTH Class = 2
-	// The event can never be written there. It becomes poison.
+	// The event can never be written there. It becomes poison, unless the batch parks.
 	Class_CLASS_POISON Class = 3
 )
 
@@ -209,7 +209,7 @@ type SinkBatch struct {
 	Ordered bool `protobuf:"varint,5,opt,name=ordered,proto3" json:"ordered,omitempty"`
 	// No owner from this epoch on sends a lower seq again, except in a job. Such marks can be deleted.
 	SettledBelow uint64 `protobuf:"varint,6,opt,name=settled_below,json=settledBelow,proto3" json:"settled_below,omitempty"`
-	// A permanent failure keeps its event pending (on_key_failure: park), so it also holds back the later events.
+	// A permanent failure or poison keeps its event pending (on_key_failure: park), so it also holds back the later events.
 	Parks bool `protobuf:"varint,7,opt,name=parks,proto3" json:"parks,omitempty"`
 	// If set, the id of a replay job by which an operator sends events again, even those below settled_below. The
 	// emitter's own marks do not apply to them. A sink recognises duplicates within the job by marks under this id.

@@ -83,8 +83,13 @@ class Sink:
 
     def deliver(self, batch):
         response = DeliverResponse()
+        held_back = False
         for delivery in batch.deliveries:
+            if held_back:
+                response.results.add(status=STATUS_FAILED, reason="an earlier event failed")
+                continue
             if not delivery.event.data:
+                held_back = batch.parks  # The event stays pending, so the later ones must not overtake it.
                 response.results.add(status=STATUS_FAILED, failure=CLASS_POISON, reason="the event has no data")
                 continue
             # After an exception, the node tries the whole batch again.

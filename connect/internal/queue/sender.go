@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -54,19 +55,28 @@ func (s Sender) Deliver(ctx context.Context, batch *plugin.SinkBatch) []*plugin.
 	}
 
 	messages := s.encode(batch)
+	sendable := messages
+	if i := slices.IndexFunc(messages, failed); i >= 0 && batch.Parks {
+		sendable = messages[:i]
+	}
+
 	group, groupCtx := errgroup.WithContext(ctx)
 	group.SetLimit(s.Concurrency)
-	for _, request := range s.split(messages) {
+	for _, request := range s.split(sendable) {
 		group.Go(func() error {
 			if err := groupCtx.Err(); err != nil {
 				return err
 			}
 
 			// Use ctx rather than groupCtx, because cancelling a request in flight would cause duplicates.
-			return s.send(ctx, request)
+			err := s.send(ctx, request)
+			if err == nil && batch.Parks && slices.ContainsFunc(request, failed) {
+				return errHeldBack
+			}
+			return err
 		})
 	}
-	err := group.Wait()
+	err := cmp.Or(group.Wait(), errHeldBack)
 
 	results := make([]*plugin.Result, len(messages))
 	for i, m := range messages {
@@ -77,6 +87,11 @@ func (s Sender) Deliver(ctx context.Context, batch *plugin.SinkBatch) []*plugin.
 	}
 	return results
 }
+
+// errHeldBack fails the messages behind poison that stays pending.
+var errHeldBack = errors.New("an earlier event was rejected")
+
+func failed(m *Message) bool { return m.Result != nil && m.Result.Status == plugin.StatusFailed }
 
 // send makes one request, and returns an error if any message is left without a result.
 func (s Sender) send(ctx context.Context, request []*Message) error {

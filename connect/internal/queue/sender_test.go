@@ -38,6 +38,27 @@ func TestAFailureHoldsBackTheRestOfAnOrderedBatch(t *testing.T) {
 	}
 }
 
+func TestPoisonHoldsBackTheRestOnlyIfTheChannelParks(t *testing.T) {
+	for parks, wantSent := range map[bool]int{true: 2, false: 3} {
+		batch, sent := suite.Batch(1, "1", "2", "3"), 0
+		batch.Ordered, batch.Parks = true, parks
+		results := Sender{
+			Send: func(_ context.Context, m []*Message) error {
+				m[0].Result = plugin.Delivered()
+				if sent++; sent == 2 {
+					m[0].Result = plugin.Failed(plugin.ClassPoison, errors.New("too large"))
+				}
+				return nil
+			},
+		}.Deliver(t.Context(), batch)
+
+		require.Equal(t, wantSent, sent)
+		require.Equal(t, plugin.ClassPoison, results[1].Failure)
+		require.Equal(t, parks, results[2].Status == plugin.StatusFailed)
+		require.Equal(t, plugin.ClassTransient, results[2].Failure)
+	}
+}
+
 func TestALongBatchReportsItsProgressBeforeTheDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
