@@ -154,6 +154,10 @@ func (r *runner) admit(b Batch) *trackedBatch {
 		return nil
 	}
 
+	if o := &b.Prior.Obstacle; o.Cause == delivery.CauseTransform && !b.Prior.Tried() {
+		r.noteFailedExpression(o.Events, OneLine(o.Reason))
+	}
+
 	batch := r.track(&b, good)
 	batch.expiry = r.expiryOf(&b, good)
 	r.mode.enter(batch, b.Prior)
@@ -165,7 +169,7 @@ func (r *runner) noteFailedExpression(events int, reason string) {
 	r.meter.expressionsFailed(events)
 	if !r.expressionHasFailed {
 		r.expressionHasFailed = true
-		r.log.Warn("an expression fails for some events, which become poison", "reason", reason)
+		r.log.Warn("an expression fails for some events, so they are not sent", "reason", reason)
 	}
 }
 

@@ -20,7 +20,7 @@ import (
 //	delivered                         the outcome is queued, and the next batch of its key may go at once
 //	failed, with retries left         the failure is queued for commit, and the batch waits for its backoff
 //	failed for good, or budget spent  the batch becomes dead letters (letterwriter.go), or is parked (parkwriter.go, held.go)
-//	poison                            the batch becomes dead letters, even on a channel that parks
+//	poison                            the batch becomes poison, or is parked
 //	withheld, not made or cut off     the batch returns to the schedule, and its retry budget is not charged
 //
 // The sink decides which kind a failure is. For a webhook (webhook/classify.go), network errors, 5xx, 429, 401 and 403 are among
@@ -78,6 +78,8 @@ func (p *push) launch(batch *trackedBatch, cause string) {
 	deliveries := batch.deliveries
 	prior := Prior{Attempts: batch.attempts}
 	requested := batch.operator != nil
+	obstacle := batch.pushed.obstacle
+	parks := p.parksPoison(batch)
 	leaseEnd := p.run.leaseEnd
 
 	p.run.background(func() func() {
@@ -88,19 +90,37 @@ func (p *push) launch(batch *trackedBatch, cause string) {
 
 		// The batch may expire while its payload is read or the sink waits. An operator's request overrides the expiry.
 		tooLate := func() bool { return !requested && p.run.tooLateToSend(batch) }
-		if d.err == nil && !d.gone && cause == "" && !tooLate() {
+		switch {
+		case d.err != nil || d.gone || cause != "" || tooLate():
+		case obstacle != nil:
+			d.sent = stoppedBy(obstacle)
+		default:
 			d.sent = batch.pushed.permit.Send(p.run.attemptCtx, &Batch{
 				ID:         batch.id,
 				First:      batch.first,
 				Last:       batch.last,
 				Deliveries: d.deliveries,
 				Prior:      prior,
+				Parks:      parks,
 				TooLate:    tooLate,
 			})
 		}
 		return func() { p.onAttempt(d) }
 	})
 }
+
+// stoppedBy returns the result of an attempt at a batch with an obstacle.
+func stoppedBy(o *Obstacle) target.Sent {
+	return target.Sent{Fate: target.Responded, Result: Result{
+		Unsent: true,
+		Class:  delivery.ClassPermanent,
+		Cause:  o.Cause,
+		Reason: delivery.NothingSent + o.Reason,
+	}}
+}
+
+// parksPoison reports whether the batch holds its keys even if its sink calls it poison.
+func (p *push) parksPoison(batch *trackedBatch) bool { return p.cfg.ParksPoison && p.run.parks(batch) }
 
 // onAttempt frees the slot and handles the result. The permit ends here and not in the goroutine, so that no
 // attempt can take the slot before the key of a rate-limited batch is throttled.
@@ -220,7 +240,10 @@ func (p *push) onDelivered(batch *trackedBatch) {
 	p.run.leaveLanes(batch)
 }
 
-const causePoison = "the event cannot be encoded for this destination"
+const (
+	causePoison = "the event cannot be encoded for this destination"
+	causeInSpec = "the emitter's spec cannot be applied to it"
+)
 
 // onFailed records a failed attempt, and then either schedules a retry or gives up on the batch.
 func (p *push) onFailed(batch *trackedBatch, res Result) {
@@ -256,8 +279,8 @@ func (p *push) onFailed(batch *trackedBatch, res Result) {
 		return
 	}
 
-	// Poison is a fault of the event itself, which no retry can fix, so it is neither retried nor parked.
-	if res.Class == delivery.ClassPoison {
+	// Poison is a fault of the event itself, which no retry can fix.
+	if res.Class == delivery.ClassPoison && !p.parksPoison(batch) {
 		p.run.letters.add(batch, delivery.Poison, res.Class, causePoison, out)
 		return
 	}
@@ -295,15 +318,20 @@ func (p *push) retryLater(batch *trackedBatch, out Outcome) {
 	// next.At is in the cluster's time, while the schedule uses the local monotonic clock, so carry over only the wait.
 	batch.due = time.Now().Add(next.At.Sub(batch.lastFailed))
 
+	cause := next.Spent
+	if out.Cause.InSpec() {
+		cause = causeInSpec
+	}
+
 	// The records of a batch that has lost events must forget their earlier responses, even if it is no longer parked (P14).
 	updatesRecords := batch.pushed.shrunk || (out.Parked && !batch.repeatsMistakeInSpec())
 
 	switch {
 	case out.Parked && !wasParked:
-		p.run.recordParked(batch, out, next.Spent, func() { p.awaitRetry(batch, out) })
+		p.run.recordParked(batch, out, cause, func() { p.awaitRetry(batch, out) })
 	case wasParked && updatesRecords:
 		// An operator may send it again at any moment, so it must not wait for the volume.
-		p.run.recordParked(batch, out, next.Spent, nil)
+		p.run.recordParked(batch, out, cause, nil)
 		p.awaitRetry(batch, out)
 	default:
 		p.awaitRetry(batch, out)

@@ -72,11 +72,14 @@ type pushRecord struct {
 	// These flags record facts about earlier attempts. They are independent of each other and of the batch's phase.
 	failedHere bool // an attempt failed in this Run
 	limited    bool // the last attempt was rate-limited
-	alone      bool // it has led a join that failed
+	alone      bool // it has led a join that failed, or would fail any join
 	shrunk     bool // it has lost events since its last record as a parked batch
 	announced  bool // at-most-once: the log has the announcement of the only attempt
 
 	fingerprint delivery.Fingerprint // of its last failure, if it is stuck; the history may lack that response
+
+	// obstacle, if set, is what every attempt of this Run fails with, before it reaches the sink.
+	obstacle *Obstacle
 
 	// heldAfter is the batch's last failure while only an operator may send it again (held.go), and nil otherwise.
 	heldAfter *delivery.Attempt

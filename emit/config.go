@@ -27,6 +27,8 @@ type Config struct {
 	Semantics    spec.Semantics
 	Order        spec.Order
 	OnKeyFailure string // park or skip; applies to order key and total
+	// ParksPoison means that a batch that would be parked after a rejection is also parked if its sink calls it poison.
+	ParksPoison bool
 
 	// IDKey is the channel's key, for the fingerprints of failures.
 	IDKey event.IDKey

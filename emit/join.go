@@ -22,6 +22,7 @@ import (
 type join struct {
 	leader  *trackedBatch
 	members []*trackedBatch // in log order, with the leader
+	parks   bool            // see Batch.Parks
 }
 
 // events returns the number of events in the batch, or more if its payload is dropped.
@@ -95,6 +96,7 @@ func (p *push) launchJoin(j *join) {
 	for i, batch := range j.members {
 		payloads[i] = batch.deliveries
 		batch.pushed.joined = true
+		j.parks = j.parks || p.parksPoison(batch)
 	}
 	leaseEnd := p.run.leaseEnd
 
@@ -123,6 +125,7 @@ func (p *push) sendJoin(j *join, payloads [][]Delivery) attemptDone {
 
 	first, last := j.members[0], j.members[len(j.members)-1]
 	all := &Batch{ID: first.id, First: first.first, Last: last.last, Deliveries: slices.Concat(payloads...), Joined: true, TooLate: tooLate}
+	all.Parks = j.parks
 	d.sent = j.leader.pushed.permit.Send(p.run.attemptCtx, all)
 	return d
 }

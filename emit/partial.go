@@ -51,7 +51,10 @@ func (p *push) divide(batch *trackedBatch, response Result) {
 
 // isFinal reports whether an event of the batch that has failed with this class is not tried again.
 func (p *push) isFinal(batch *trackedBatch, class delivery.Class) bool {
-	return p.cfg.atMostOnce() || class == delivery.ClassPoison || (class == delivery.ClassPermanent && !p.run.parks(batch))
+	if class == delivery.ClassPoison {
+		return !p.parksPoison(batch)
+	}
+	return p.cfg.atMostOnce() || (class == delivery.ClassPermanent && !p.run.parks(batch))
 }
 
 // newPart returns a part that includes the attempt. Its memory stays counted with the whole.

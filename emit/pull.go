@@ -24,6 +24,7 @@ import (
 //	             └──── operator ──── parked <─┘
 //
 // With order, a receive may also lease blocked messages, and they are blocked again afterwards (pullgroups.go).
+// A message with an obstacle is spent without a receive.
 // A message that is blocked, ready or parked can expire (expiry.go).
 //
 // Invariant: a worker gets its response only after the commit, and a lease does not end before that.
@@ -71,8 +72,8 @@ type message struct {
 	listed   *list.Element // while it is ready
 	excused  uint32        // those of its attempts that do not count
 
-	// transformFailure is set if the transform has changed since an earlier receive, and now fails for the event.
-	transformFailure string
+	// obstacle is set if no worker can receive the event under the present spec.
+	obstacle *Obstacle
 
 	// These describe its latest lease.
 	received    time.Time
@@ -154,7 +155,9 @@ func (p *pull) enter(batch *trackedBatch, prior Prior) {
 	}
 	m.firstDue = batch.waitsSince()
 	m.excused = prior.Excused
-	m.transformFailure = OneLine(prior.TransformFailure)
+	if prior.Obstacle.Exists() {
+		m.obstacle = new(prior.Obstacle)
+	}
 	batch.attempts = prior.Attempts
 	batch.firstFailed = prior.FirstFailed
 	batch.lastFailed = prior.LastFailed
@@ -168,11 +171,11 @@ func (p *pull) enter(batch *trackedBatch, prior Prior) {
 	switch {
 	case prior.Class == delivery.ClassLease:
 		p.resumeLease(m, prior)
-	case m.transformFailure != "":
+	case m.obstacle != nil:
 		p.offer(m)
 	case prior.Attempts > 0 && prior.Class == classUnparked && batch.blocked == 0:
 		p.makeReady(m)
-	case prior.Attempts > 0 && !p.usedUp(m) && batch.blocked == 0: // it was parked under an earlier spec
+	case (prior.Attempts > 0 || prior.Parked) && !p.usedUp(m) && batch.blocked == 0: // it was parked under an earlier spec
 		p.unpark(m)
 	default:
 		p.offer(m)

@@ -27,21 +27,21 @@ func (p *pull) usedUp(m *message) bool {
 	return limit > 0 && m.counted() >= limit
 }
 
-// isSpent reports whether m must not be offered again. If its transform fails, each receive of it would fail too, at the
+// isSpent reports whether m must not be offered again. If it has an obstacle, each receive of it would fail too, at the
 // expense of the workers and the other keys.
-func (p *pull) isSpent(m *message) bool { return p.usedUp(m) || m.transformFailure != "" }
+func (p *pull) isSpent(m *message) bool { return p.usedUp(m) || m.obstacle != nil }
 
-// spentCause tells whether only the transform keeps the spent message m from being offered.
+// spentCause tells whether only an obstacle keeps the spent message m from being offered.
 func (p *pull) spentCause(m *message) delivery.Cause {
-	if p.usedUp(m) {
+	if p.usedUp(m) || m.obstacle == nil {
 		return delivery.CauseOther
 	}
-	return delivery.CauseTransform
+	return m.obstacle.Cause
 }
 
-// redriveOf returns the queue that takes the spent message m, or "". A mistake in the transform moves no event.
+// redriveOf returns the queue that takes the spent message m, or "". A mistake in the spec moves no event.
 func (p *pull) redriveOf(m *message) string {
-	if p.spentCause(m) == delivery.CauseTransform {
+	if p.spentCause(m).InSpec() {
 		return ""
 	}
 	return p.cfg.Emitter.Queue.Redrive
@@ -90,9 +90,9 @@ func (p *pull) onSpent(m *message, b Batch, err error) {
 
 	to := p.redriveOf(m)
 	cause := fmt.Sprintf("retry.max_attempts %d used up", p.cfg.Emitter.Retry.MaxAttempts)
-	if p.spentCause(m) == delivery.CauseTransform {
-		cause = "the transform fails for it"
-		m.reason = m.transformFailure
+	if p.spentCause(m).InSpec() {
+		cause = causeInSpec
+		m.reason = OneLine(m.obstacle.Reason)
 	}
 
 	switch {
@@ -140,6 +140,17 @@ func (p *pull) giveUpLater(m *message, err error) {
 
 // parkRecorded parks the spent message m once it has a record. b has its event.
 func (p *pull) parkRecorded(m *message, b Batch, cause, reason string) {
+	out := p.parkedOutcome(m, reason)
+	if m.firstFailed.IsZero() { // it was never received
+		m.firstFailed = out.At
+	}
+
+	m.id = b.ID
+	p.run.memory.load(m.trackedBatch, b.Deliveries)
+	p.run.recordParked(m.trackedBatch, out, cause, func() { p.park(m, out) })
+}
+
+func (p *pull) parkedOutcome(m *message, reason string) Outcome {
 	out := m.newOutcome(p.cfg.Now())
 	out.Class = delivery.ClassTransient
 	out.Cause = p.spentCause(m)
@@ -147,10 +158,7 @@ func (p *pull) parkRecorded(m *message, b Batch, cause, reason string) {
 	out.Head = m.position
 	out.Parked = true
 	out.Fingerprint = p.cfg.FingerprintOf(&out, untrusted.Text{})
-
-	m.id = b.ID
-	p.run.memory.load(m.trackedBatch, b.Deliveries)
-	p.run.recordParked(m.trackedBatch, out, cause, func() { p.park(m, out) })
+	return out
 }
 
 // park makes m a stuck batch, which operators can retry or discard like that of any emitter.
@@ -164,14 +172,14 @@ func (p *pull) park(m *message, out Outcome) {
 
 func (p *pull) withdraw(match func(*trackedBatch) bool) (withdrawn []*trackedBatch) {
 	take := func(batch *trackedBatch) bool {
-		if batch.attempts == 0 || !match(batch) {
+		if !match(batch) {
 			return false
 		}
 		withdrawn = append(withdrawn, batch)
 		return true
 	}
 
-	p.unblocked.deleteFunc(take)
+	p.unblocked.deleteFunc(func(batch *trackedBatch) bool { return batch.attempts > 0 && take(batch) })
 	p.parkedList = slices.DeleteFunc(p.parkedList, take)
 	return withdrawn
 }
@@ -203,9 +211,11 @@ func (p *pull) unpark(m *message) {
 		return
 	}
 
-	if m.transformFailure != "" {
-		m.respond(ReplayNotSent, m.transformFailure)
-		p.parkedList = append(p.parkedList, m.trackedBatch)
+	// Report the failure again, so that whoever has asked for the retry can see that it is over.
+	if m.obstacle != nil {
+		reason := OneLine(m.obstacle.Reason)
+		m.respond(ReplayNotSent, reason)
+		p.park(m, p.parkedOutcome(m, reason))
 		return
 	}
 

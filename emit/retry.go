@@ -86,7 +86,7 @@ func Spent(retry spec.Retry, t Tried) string {
 	switch {
 	case t.Attempts == 0:
 		return ""
-	case t.Class == delivery.ClassPermanent:
+	case t.Class.BlamesEvents():
 		return causeRejected
 	case retry.MaxAttempts > 0 && int64(t.Attempts) >= int64(retry.MaxAttempts):
 		return fmt.Sprintf("retry.max_attempts %d used up", retry.MaxAttempts)

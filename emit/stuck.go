@@ -221,11 +221,16 @@ func (r *runner) dropDiscarded() {
 	}
 
 	discarded := func(batch *trackedBatch) bool {
-		return batch.attempts > 0 && batch.keys != nil && r.cfg.Resolved(batch.first, batch.last)
+		return r.hasFailed(batch) && batch.keys != nil && r.cfg.Resolved(batch.first, batch.last)
 	}
 	for _, batch := range r.mode.withdraw(discarded) {
 		r.finish(batch)
 	}
+}
+
+// hasFailed reports whether the batch has had an attempt, or was parked by a queue without one.
+func (r *runner) hasFailed(batch *trackedBatch) bool {
+	return batch.attempts > 0 || r.stuck[batch] != notStuck
 }
 
 // stuckTotals returns the number of parked batches, the number of batches behind stuck ones, and the longest time
@@ -244,8 +249,7 @@ func (r *runner) stuckTotals() (parked, behind int, longest time.Duration) {
 	return parked, behind, longest
 }
 
-// parks reports whether the batch blocks its lanes instead of becoming a dead letter. Poison is never parked,
-// because waiting cannot help it.
+// parks reports whether the batch blocks its lanes instead of becoming a dead letter.
 func (r *runner) parks(batch *trackedBatch) bool {
 	return batch.keys != nil && r.cfg.OnKeyFailure == "park"
 }

@@ -16,6 +16,7 @@ type (
 	Delivery = sink.Delivery
 	Batch    = sink.Batch
 	Prior    = sink.Prior
+	Obstacle = sink.Obstacle
 	Result   = sink.Result
 )
 

@@ -41,6 +41,7 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 	s.lengthenDedup(c, &want)
 	s.noteDefaultType(c, want.Type)
 	old := c.emitters
+	parkedBefore := parkingOf(&c.spec, s.feature)
 	c.spec = want
 	c.canonical = bytes.Clone(p.Spec)
 	c.version++
@@ -53,6 +54,7 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 		next = append(next, s.putEmitter(c, &c.spec.Emitters[i]))
 	}
 	c.emitters = next
+	s.beginParking(c, parkedBefore)
 
 	for _, e := range old {
 		if !slices.Contains(c.emitters, e) {

@@ -186,6 +186,7 @@ type EmitterInfo struct {
 	Semantics    spec.Semantics
 	Order        spec.Order
 	OnKeyFailure string
+	Parking      Parking
 	Retention    spec.Retention
 
 	Owner     string
@@ -221,7 +222,7 @@ func (m *Machine) Emitters() []EmitterInfo {
 	all := slices.Grow([]EmitterInfo(nil), count)
 	for _, c := range m.mu.byName {
 		for _, e := range c.emitters {
-			all = append(all, e.info(m.mu.calendar))
+			all = append(all, e.info(m.mu.state))
 		}
 	}
 	return all
@@ -235,7 +236,7 @@ func (m *Machine) EmittersWithBacklog() (all []EmitterInfo) {
 	for _, c := range m.mu.order {
 		for _, e := range c.emitters {
 			if e.pending() > 0 {
-				all = append(all, e.info(m.mu.calendar))
+				all = append(all, e.info(m.mu.state))
 			}
 		}
 	}
@@ -251,7 +252,7 @@ func (m *Machine) Emitter(ref delivery.EmitterRef) (EmitterInfo, bool) {
 	if e == nil {
 		return EmitterInfo{}, false
 	}
-	return e.info(m.mu.calendar), true
+	return e.info(m.mu.state), true
 }
 
 // EmitterNamed finds an emitter of a channel by its name.
@@ -268,10 +269,10 @@ func (m *Machine) EmitterNamed(channelIndex uint64, name string) (EmitterInfo, b
 	if e == nil {
 		return EmitterInfo{}, false
 	}
-	return e.info(m.mu.calendar), true
+	return e.info(m.mu.state), true
 }
 
-func (e *emitter) info(cal calendar.Calendar) EmitterInfo {
+func (e *emitter) info(s *state) EmitterInfo {
 	c := e.ch
 	return EmitterInfo{
 		Channel:         c.spec.Name,
@@ -283,6 +284,7 @@ func (e *emitter) info(cal calendar.Calendar) EmitterInfo {
 		Semantics:       c.spec.Semantics,
 		Order:           c.spec.Order,
 		OnKeyFailure:    c.spec.OnKeyFailure,
+		Parking:         e.parking(s.feature),
 		Owner:           e.owner,
 		NextOwner:       e.nextOwner,
 		Epoch:           e.epoch,
@@ -300,6 +302,6 @@ func (e *emitter) info(cal calendar.Calendar) EmitterInfo {
 		Dead:            e.dead,
 		Poison:          e.poison,
 		UnresolvedBytes: e.unresolvedBytes(),
-		Calendar:        cal,
+		Calendar:        s.calendar,
 	}
 }

@@ -104,9 +104,12 @@ func (s *state) raiseFeature(f command.Feature) (command.PlainResult, error) {
 	if s.feature < secondLevel && f.Level >= secondLevel {
 		s.beginRememberingDiscards()
 	}
-	if f.Level > s.feature {
+	if before := s.feature; f.Level > before {
 		s.feature = f.Level
 		s.markDirty(rowFeature)
+		for _, c := range s.order {
+			s.beginParking(c, parkingOf(&c.spec, before))
+		}
 	}
 	return command.PlainResult{Status: command.OK}, nil
 }

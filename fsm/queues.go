@@ -106,7 +106,7 @@ func (m *Machine) Queue(name string) (EmitterInfo, bool) {
 	if e == nil {
 		return EmitterInfo{}, false
 	}
-	return e.info(m.mu.calendar), true
+	return e.info(m.mu.state), true
 }
 
 // PendingAfter reports whether an emitter has a pending delivery above seq. It may still wait for the filter.

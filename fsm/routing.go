@@ -22,7 +22,8 @@ type routing struct {
 	drainTo  uint64 // while draining: the last event accepted before
 	changed  uint64 // the last event accepted before the present selection
 	old      []oldSelection
-	failed   []uint64 // ascending; the owner turns these into poison, and the next verdict drops the resolved ones
+	failed   []uint64 // ascending; the owner parks these or turns them into poison, and the next verdict drops the resolved ones
+	parkFrom parkFrom
 }
 
 // oldSelection is a replaced selection, with the last event that it applies to.
@@ -72,8 +73,8 @@ func (r *routing) failedIn(first, last uint64) []uint64 {
 	return r.failed[from:to]
 }
 
-// tooManyFailures reports whether the verdicts must wait until the owner has turned failed events into poison. This
-// bounds routing.failed. It cannot deadlock, because so many events include a fully decided batch.
+// tooManyFailures reports whether the verdicts must wait until some failed events are resolved. This bounds routing.failed.
+// It cannot deadlock, because so many events include a fully decided batch.
 func (e *emitter) tooManyFailures() bool {
 	if len(e.routing.failed) <= spec.MaxBatchEvents {
 		return false
@@ -121,7 +122,7 @@ func (e *emitter) rowRouting() string { return rowKey(tableRouting, e.ch.index, 
 //
 //	key    channel, emitter
 //	value  decided n, selected n, filtered n, drain to n, count n, { last n, draining b, filter s, count n,
-//	       { type s } }, count n, { failed seq n }, changed n
+//	       { type s } }, count n, { failed seq n }, changed n; if either is set: park from n, park keyless from n
 func appendRouting(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
 	r := &e.routing
 	for _, n := range [...]uint64{r.decided, r.selected, r.filtered, r.drainTo, uint64(len(r.old))} {
@@ -142,6 +143,9 @@ func appendRouting(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
 	}
 
 	dst = wire.AppendUint(dst, r.changed)
+	if r.parkFrom != (parkFrom{}) {
+		dst = wire.AppendUint(wire.AppendUint(dst, r.parkFrom.keyed), r.parkFrom.keyless)
+	}
 	return dst, r.decided > 0 || r.filtered > 0 || len(r.old) > 0 || r.changed > 0
 }
 
@@ -167,6 +171,13 @@ func readRouting(_ *state, e *emitter, _ rowID, in *wire.Reader) {
 		r.failed = append(r.failed, in.Uint())
 	}
 	r.changed = in.Uint()
+
+	if in.Len() > 0 {
+		r.parkFrom = parkFrom{keyed: in.Uint(), keyless: in.Uint()}
+		if r.parkFrom == (parkFrom{}) {
+			in.Fail("an empty start of parking")
+		}
+	}
 }
 
 // decideAhead is how far beyond its low-water mark an emitter decides. Each such event takes a bit of the resolved
@@ -279,8 +290,8 @@ func (e *emitter) decidedBatches(from uint64, limit int) (all []Batch) {
 	return all
 }
 
-// Excluded returns the events of a batch that must not be sent, ascending: the resolved ones, and those for
-// which the filter failed. See Resolved.
+// Excluded returns the events of a batch that can't simply be sent, ascending: the resolved ones, and those whose
+// verdict was a failure. See Resolved and Parking.
 func (m *Machine) Excluded(ref delivery.EmitterRef, b Batch) (resolved, failed []uint64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

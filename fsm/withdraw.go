@@ -72,7 +72,7 @@ func (m *Machine) EmittersWithCancellable() (all []EmitterInfo) {
 	for _, c := range m.mu.order {
 		for _, e := range c.emitters {
 			if e.pending()+e.poison > 0 && e.spec.Delays() {
-				all = append(all, e.info(m.mu.calendar))
+				all = append(all, e.info(m.mu.state))
 			}
 		}
 	}

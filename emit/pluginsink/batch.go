@@ -42,7 +42,7 @@ func (m *messages) newBatch(channel *spec.Channel, b *sink.Batch, failures map[u
 		Replay:       b.Replay,
 		Job:          b.Job,
 		Ordered:      channel.Order != spec.OrderNone,
-		Parks:        parks(channel),
+		Parks:        parks(channel) && channel.Semantics != spec.AtMostOnce,
 		Deliveries:   make([]*plugin.Delivery, 0, len(b.Deliveries)),
 	}
 

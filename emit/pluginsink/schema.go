@@ -31,11 +31,26 @@ func (s session) prepareAll(ctx context.Context, channel *spec.Channel, b *sink.
 			versions[version] = failure
 		}
 
+		if failure.Class == delivery.ClassPoison && b.Parks {
+			holdBack(b.Deliveries[i:], failure, failures)
+			return nil
+		}
 		if failure.Class != delivery.ClassNone {
 			failures[d.Seq] = failure
 		}
 	}
 	return nil
+}
+
+// holdBack fails the first of the deliveries, which will be parked, and keeps the others from overtaking it.
+func holdBack(deliveries []sink.Delivery, first sink.Failure, failures map[uint64]sink.Failure) {
+	// The destination has rejected nothing, so the retries go on, and succeed once the channel has the schema.
+	first.Cause = delivery.CausePreparation
+	failures[deliveries[0].Seq] = first
+
+	for _, d := range deliveries[1:] {
+		failures[d.Seq] = sink.Failure{Class: delivery.ClassTransient, Reason: delivery.NothingSent + "an earlier event of its batch failed"}
+	}
 }
 
 // prepare returns the failure for the version's events, if any, or an error for the whole batch.

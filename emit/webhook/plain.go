@@ -76,8 +76,8 @@ func appendDataArray(dst []byte, b *sink.Batch) []byte {
 // asked for single events, or by another emitter. A batch keeps its members even as a dead letter, so it could otherwise
 // never be delivered.
 //
-// It stops at the first failure other than poison, so that no event overtakes another: even a rejected one stays first if
-// its key is parked. The requests share the timeout of one attempt, and the next attempt gets only the events that are left.
+// It stops at the first failure, so that no event overtakes another, unless that is poison and leaves the batch.
+// The requests share the timeout of one attempt, and the next attempt gets only the events that are left.
 func (s *Sink) deliverEach(ctx context.Context, b *sink.Batch) sink.Result {
 	deadline := time.Now().Add(s.timeout)
 	var failed, succeeded sink.Result
@@ -104,7 +104,7 @@ func (s *Sink) deliverEach(ctx context.Context, b *sink.Batch) sink.Result {
 			Status:     result.Status,
 			RetryAfter: result.RetryAfter,
 		}
-		if result.Class != delivery.ClassPoison {
+		if result.Class != delivery.ClassPoison || b.Parks {
 			for _, rest := range b.Deliveries[i+1:] {
 				failures[rest.Seq] = sink.Failure{Class: delivery.ClassTransient, Reason: delivery.NothingSent + "an earlier event of its batch failed"}
 			}

@@ -18,7 +18,7 @@ type VerdictRange struct {
 	Epoch       uint64
 	First, Last uint64   // channel sequence numbers, inclusive
 	Selected    []uint64 // the events that stay pending, ascending
-	Failed      []uint64 // those among Selected for which the filter failed, and which so become poison
+	Failed      []uint64 // those among Selected for which the filter or the transform failed
 }
 
 // Kind implements Command.

@@ -12,7 +12,7 @@ const (
 	CauseInvalid Cause = 1
 	// CauseExpression means that the event was left out of its batch, because the emitter's filter or transform failed for it.
 	CauseExpression Cause = 2
-	// CauseTransform means that an attempt sent nothing, because the transform failed for an event of its batch.
+	// CauseTransform means that an attempt sent nothing, because the filter or the transform failed for an event of its batch.
 	CauseTransform Cause = 3
 	// CauseRequest means that an attempt sent nothing, because another part of the emitter's spec could not be applied to its events.
 	CauseRequest Cause = 4

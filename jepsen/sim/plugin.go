@@ -124,7 +124,7 @@ func (d *destinations) deliver(ctx context.Context, from *host, in *plugin.Insta
 			class := classes[r.status]
 			a.Failed[a.Events[len(a.Events)-1]] = max(r.status, http.StatusContinue)
 			result = plugin.Failed(class, fmt.Errorf("status %d", r.status))
-			blocked = b.Ordered && (class == plugin.ClassTransient || (class == plugin.ClassPermanent && b.Parks))
+			blocked = b.Ordered && (class == plugin.ClassTransient || b.Parks)
 		}
 		response.Results = append(response.Results, result)
 	}

@@ -118,7 +118,7 @@ func (m *mover) advanceTo(ctx context.Context, next uint64) error {
 }
 
 // awaitVerdicts waits a little for the verdict of the next event, or fails the rest of the task if it can't come. After too many
-// failures of the filter, the verdicts wait until the queue has made poison of them, which it can't while the task holds them.
+// failures of the filter, the verdicts wait until the queue has resolved them, which it can't while the task holds them.
 func (m *mover) awaitVerdicts(ctx context.Context) error {
 	next := m.next
 	if undecided := m.Machine.UndecidedOf(m.task.EmitterRef); !undecided.AwaitsPoison || undecided.First > next {
@@ -138,7 +138,7 @@ func (m *mover) awaitVerdicts(ctx context.Context) error {
 			Position: first.Position,
 			Events:   uint32(min(left, math.MaxUint32)),
 			Reason: "not moved: the queue's filter has failed for so many events that it evaluates no later ones; " +
-				"let the queue run until the failed events have become poison, then start another move",
+				"correct the filter, let the queue run until it has passed the failed events, then start another move",
 		}},
 	})
 	return m.advanceTo(ctx, m.task.Last+1)
@@ -197,8 +197,6 @@ func (m *mover) load(ctx context.Context, b fsm.Batch) (item, error) {
 		return false
 	})
 
-	_, poison := m.Machine.Excluded(m.task.EmitterRef, b)
-	it.Invalid = it.Invalid || len(poison) > 0
 	return it, cmp.Or(err, failed)
 }
 
@@ -206,8 +204,11 @@ func (m *mover) load(ctx context.Context, b fsm.Batch) (item, error) {
 func (m *mover) destinationOf(it *item) string {
 	results := &m.report.JobResults
 
-	// Skip an event that no worker would receive.
-	if it.Invalid || it.Event.Addressees().Excludes(m.task.Emitter) {
+	// Skip an event that no worker would receive, unless it holds its key.
+	alone := fsm.Batch{First: it.Seq, Last: it.Seq}
+	_, failed := m.Machine.Excluded(m.task.EmitterRef, alone)
+	becomesPoison := len(failed) > 0 && !m.cfg.ParksPoison
+	if it.Invalid || becomesPoison || it.Event.Addressees().Excludes(m.task.Emitter) {
 		results.Skipped++
 		return ""
 	}
@@ -222,7 +223,7 @@ func (m *mover) destinationOf(it *item) string {
 	source, _ := it.Event.Extension(event.ExtensionFrom)
 	name := cmp.Or(m.task.Destination, source)
 	switch to, exists := m.Machine.Queue(name); {
-	case !m.Machine.HeldForMove(m.task.EmitterRef, it.Seq), m.delayed(it):
+	case len(failed) > 0, !m.Machine.HeldForMove(m.task.EmitterRef, it.Seq), m.delayed(it):
 		results.Skipped++
 	case name == "":
 		m.fail(it, "no redrive has brought it here, so it needs a destination")

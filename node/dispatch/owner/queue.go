@@ -14,16 +14,21 @@ import (
 )
 
 // markForQueues marks the events that are addressed to another emitter, and those that no worker could receive.
-func (s *source) markForQueues(deliveries []emit.Delivery) {
-	for i := range deliveries {
-		d := &deliveries[i]
+func (s *source) markForQueues(b *emit.Batch) {
+	for i := range b.Deliveries {
+		d := &b.Deliveries[i]
 		switch to := d.Event.Addressees(); {
 		case to.Excludes(s.emitter.Name):
 			d.Foreign = true
 			d.Reason = "it is addressed to the emitter " + string(to)
-		case s.emitter.Queue != nil && len(d.Event.Data) > emit.MaxQueuedBytes && !d.Poison:
-			d.Poison = true
-			d.Reason = fmt.Sprintf("the data has %d bytes, but a queue carries at most %d", len(d.Event.Data), emit.MaxQueuedBytes)
+		case s.emitter.Queue != nil && len(d.Event.Data) > emit.MaxQueuedBytes && !d.Poison && !d.Foreign:
+			reason := fmt.Sprintf("the data has %d bytes, but a queue carries at most %d", len(d.Event.Data), emit.MaxQueuedBytes)
+			if s.holdsKey(b, d) {
+				b.Prior.Obstacle.Add(delivery.CauseRequest, reason)
+			} else {
+				d.Poison = true
+				d.Reason = reason
+			}
 		}
 	}
 }

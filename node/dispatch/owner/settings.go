@@ -55,7 +55,7 @@ func (s *settings) outdated() bool {
 // channel that runConfig uses.
 func sameSettings(a, b fsm.EmitterInfo) bool {
 	dueTimesMoved := a.Calendar.Revision != b.Calendar.Revision && (a.Spec.MayHaveDelayed() || a.Spec.ExpireAfter > 0)
-	if a.Paused != b.Paused || dueTimesMoved {
+	if a.Paused != b.Paused || a.Parking != b.Parking || dueTimesMoved {
 		return false
 	}
 	if a.ChannelVersion == b.ChannelVersion {

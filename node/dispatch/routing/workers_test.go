@@ -141,9 +141,10 @@ func TestHostileChannelsDoNotMakeEachEventOfAReplayWait(t *testing.T) {
 		x.channel("honest", `data.id != ""`)
 		time.Sleep(time.Second)
 
+		honest := x.Emitter("honest", "e0").Spec
 		gate, began := x.workers.Gate(x.Machine, x.Emitter("honest", "e0").EmitterRef), time.Now()
 		for range 1000 {
-			_, err := gate.Reason(t.Context(), testbed.Event("e"), 0)
+			_, err := gate.Again(t.Context(), &honest, testbed.Event("e"), 0)
 			require.NoError(t, err)
 		}
 
