@@ -129,6 +129,7 @@ func (p *push) onAttempt(d attemptDone) {
 	now := time.Now()
 	p.run.memory.release(batch)
 	p.noteReload(&d)
+	batch.endRelease(d.sent)
 
 	if d.cause == "" {
 		batch.pushed.permit.End(now, d.sent)

@@ -83,6 +83,8 @@ type pushRecord struct {
 
 	// heldAfter is the batch's last failure while only an operator may send it again (held.go), and nil otherwise.
 	heldAfter *delivery.Attempt
+	// release is set while a job waits for its next attempt (release.go).
+	release *release
 
 	origin     origin        // of its first attempt
 	permit     target.Permit // of its latest attempt

@@ -3,6 +3,7 @@ package emit
 import (
 	"context"
 	"slices"
+	"sort"
 	"sync/atomic"
 	"time"
 
@@ -152,8 +153,11 @@ func (c *Control) ThrottledFor(ctx context.Context, deliveries []Delivery) time.
 
 // find returns the unfinished batch that contains seq, or nil.
 func (r *runner) find(seq uint64) *trackedBatch {
+	all := r.admitted.all()
+	begun := sort.Search(len(all), func(i int) bool { return all[i].first > seq })
+
 	// Search backwards, because a batch's poison part covers the same range and comes first.
-	for _, batch := range slices.Backward(r.admitted.all()) {
+	for _, batch := range slices.Backward(all[:begun]) {
 		if batch.first <= seq && seq <= batch.last && batch.phase != phaseFinished {
 			return batch
 		}
@@ -195,8 +199,7 @@ func (r *runner) retryNow(seq uint64, response chan<- ReplayStatus) {
 	}
 
 	// Take the batch out of the schedule, so that it isn't sent twice. If it isn't there, an attempt is already running or requested.
-	withdrawn := r.mode.withdraw(func(queued *trackedBatch) bool { return queued == batch })
-	if len(withdrawn) == 0 {
+	if !r.withdrawOne(batch) {
 		response <- ReplayStatus{State: ReplayInProgress}
 		return
 	}

@@ -38,7 +38,7 @@ var commands = [command.LastKind + 1]commandDef{
 	command.KindRestoreBegin:   {rule: apply((*state).beginRestore)},
 	command.KindRestoreRequest: {rule: applyOrStop((*state).applyRestoreRequest), routine: true},
 	command.KindJobSteps:       {rule: apply((*state).finishSteps), heavy: true, routine: true, needs: feature{level: secondLevel, name: "job steps in any order"}},
-	command.KindJobStartWith:   {rule: apply((*state).startJobWith), needs: feature{level: secondLevel, name: "options of jobs"}},
+	command.KindJobStartWith:   {rule: apply((*state).startJobWith), needs: feature{level: secondLevel, name: "replay jobs for parked events, for poison without force, or for one order key"}},
 	command.KindWithdraw:       {rule: apply((*state).withdraw), heavy: true, routine: true, needs: feature{level: secondLevel, name: "lasting cancellations"}},
 }
 

@@ -102,13 +102,17 @@ func ForJob(attempts context.Context, cfg emit.Config, deps emit.Deps, events *r
 // error if something prevents an attempt. A job waits for temporary problems to pass, so it fails only with ErrBehind or
 // when ctx ends.
 func (t *Turn) Send(ctx context.Context, s Supplier) error {
+	return t.send(ctx, s, func() (emit.Result, error) { return t.replay.attempt(ctx, t.batch, s) })
+}
+
+func (t *Turn) send(ctx context.Context, s Supplier, attempt func() (emit.Result, error)) error {
 	if err := t.wait(ctx); err != nil {
 		return err
 	}
 
 	budget := retryBudget{Replay: t.replay, seed: emit.Seed(t.replay.cfg.EmitterRef, t.batch.First)}
 	for len(t.batch.Deliveries) > 0 {
-		res, err := t.replay.attempt(ctx, t.batch, s)
+		res, err := attempt()
 		if err != nil && (!t.replay.rule.waits || ctx.Err() != nil) {
 			return err
 		}
@@ -179,12 +183,18 @@ func (p *Replay) try(ctx context.Context, b *emit.Batch, s Supplier) (emit.Resul
 		return emit.Result{}, errCutOff
 	}
 
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if sent.OK && began.After(p.lastOK) {
-		p.lastOK = began
+	if sent.OK {
+		p.noteSuccess(began)
 	}
 	return sent.Result, nil
+}
+
+func (p *Replay) noteSuccess(began time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if began.After(p.lastOK) {
+		p.lastOK = began
+	}
 }
 
 // awaitPermit asks the throttle for a permit, and waits for one if the replay's rule says so. The caller keeps its slot

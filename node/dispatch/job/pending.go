@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 
-	"penstock/emit"
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
@@ -48,7 +47,7 @@ type pendingEnds struct {
 // obstacle returns the reason why the event must not be sent, or "". If a pending event of its key is in the way, it also
 // returns that key, which the job must keep blocked after a failover. Successive calls must have ascending events.
 func (p *pendingKeys) obstacle(ctx context.Context, it item) (reason string, blocked []uint64, _ error) {
-	key, ordered := p.keyOf(it.OrderKey)
+	key, ordered := laneOf(p.order, it.OrderKey)
 	if !ordered {
 		return "", nil, nil
 	}
@@ -76,15 +75,6 @@ func (p *pendingKeys) obstacle(ctx context.Context, it item) (reason string, blo
 	return "an earlier event with its key is still pending; replay it once that one is delivered or discarded", []uint64{key}, nil
 }
 
-// keyOf returns the key by which the emitter orders an event, or false if it doesn't order that event.
-func (p *pendingKeys) keyOf(orderKey uint64) (key uint64, ordered bool) {
-	keys := emit.LaneKeys(p.order, []emit.Delivery{{OrderKey: orderKey}})
-	if len(keys) == 0 {
-		return 0, false
-	}
-	return keys[0], true
-}
-
 // scanUpTo notes the keys of the pending events up to the sequence number last.
 func (p *pendingKeys) scanUpTo(ctx context.Context, last uint64) error {
 	for {
@@ -110,7 +100,7 @@ func (p *pendingKeys) scanUpTo(ctx context.Context, last uint64) error {
 }
 
 func (p *pendingKeys) note(seq, orderKey uint64) {
-	key, ordered := p.keyOf(orderKey)
+	key, ordered := laneOf(p.order, orderKey)
 	if !ordered {
 		return
 	}

@@ -83,7 +83,7 @@ func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emi
 
 			// A step must not block a key before the earlier events of that key have their results, or the next owner would fail them.
 			turn := replay.Queue(&st.batch, st.rejected.Blocked...)
-			senders.Go(func() { supplier{st, &s.deps, j, &cfg, outdated}.send(ctx, turn, ended) })
+			senders.Go(func() { supplier{st, &s.deps, j, &cfg, outdated}.send(ctx, attemptCtx, turn, ended) })
 			return true
 		})
 		if ctx.Err() == nil {

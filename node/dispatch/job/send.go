@@ -42,8 +42,14 @@ type supplier struct {
 }
 
 // send delivers the batch or gives it up, unless ctx ends first. It then passes the step to ended, and ends the turn.
-func (s supplier) send(ctx context.Context, turn *replay.Turn, ended chan<- *step) {
-	err := turn.Send(ctx, s)
+func (s supplier) send(ctx, attempts context.Context, turn *replay.Turn, ended chan<- *step) {
+	var err error
+	if s.parked {
+		err = s.release(ctx, attempts, turn)
+	} else {
+		err = turn.Send(ctx, s)
+	}
+
 	behind := errors.Is(err, replay.ErrBehind)
 	if behind {
 		s.fail(s.batch.Deliveries, emit.Result{Reason: "not sent: " + err.Error()})
@@ -65,9 +71,8 @@ func (s supplier) send(ctx context.Context, turn *replay.Turn, ended chan<- *ste
 	turn.End(undelivered)
 }
 
-// Ready fails unless the job may send now. It also removes the events that were discarded, and the dead letters that were resolved,
-// since they were read.
-func (s supplier) Ready() (err error) {
+// mayAct returns an error unless the job may send now.
+func (s supplier) mayAct() error {
 	if j, _ := s.deps.Machine.Job(s.job.ID); j.State != command.JobRunning {
 		return errors.New("the job does not run")
 	}
@@ -75,6 +80,15 @@ func (s supplier) Ready() (err error) {
 	// This follows the look at the job's state, because the job may have been started or resumed after a change (P18).
 	if s.outdated() {
 		return errors.New("the job is restarting with new settings")
+	}
+	return nil
+}
+
+// Ready fails unless the job may send now. It also removes the events that were discarded, and the dead letters that were resolved,
+// since they were read.
+func (s supplier) Ready() (err error) {
+	if err := s.mayAct(); err != nil {
+		return err
 	}
 	if s.job.SkipDiscarded {
 		s.dropDiscarded(s.deps.Machine, s.job)

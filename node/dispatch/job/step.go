@@ -11,6 +11,8 @@ type step struct {
 	batch       emit.Batch
 	bytes       uint64
 	weight      int64   // its share of the window
+	parked      bool    // the batch is still pending, so the emitter sends it (parked.go)
+	along       uint64  // the events that are in the batch only because it is sent whole
 	accepted    int64   // stamp of the batch's first event
 	readInvalid bool    // an event that was accepted as invalid was read for it
 	ownIDs      []ownID // ascending; only if the job gives the events new ones
