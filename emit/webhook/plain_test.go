@@ -207,6 +207,18 @@ func TestABatchFromBeforeTheSpecNeededSingleEventsIsSentOneByOne(t *testing.T) {
 	require.True(t, s.Deliver(t.Context(), sinktest.Batch("d", "{}", "{}")).OK)
 }
 
+func TestPoisonEndsTheAttemptIfTheBatchParks(t *testing.T) {
+	r := newReceiver(t)
+	s := newSink(t, r.URL, inPlainMode, withBodyFields(map[string]string{"/k": "v"}))
+	b := sinktest.Batch("c", `{"n":1}`, `2`, `{"n":3}`)
+	b.Parks = true
+
+	result := s.Deliver(t.Context(), b)
+	require.Equal(t, delivery.ClassPoison, result.Of(2).Class)
+	require.Equal(t, delivery.ClassTransient, result.Of(3).Class)
+	require.Len(t, r.all(), 1)
+}
+
 // With batch.events 1, the destination expects single objects. A larger batch, or a part of one, is therefore sent event by
 // event. Such a batch is from before a change of batch.events, or has the dead letters of another emitter.
 func TestAPlainWebhookWithoutBatchesNeverSendsAnArray(t *testing.T) {
