@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 )
 
 func (s *state) purge(p command.Purge) command.PlainResult {
@@ -70,6 +71,75 @@ func (s *state) purgeSelected(e *emitter, last uint64, selected *command.PurgeSe
 		s.fenceAfterPurge(e)
 	}
 	return command.PurgeCounts{Discarded: discarded}.Result()
+}
+
+// purgeEvents is a purge with a selection that also keeps the ids of stuck batches right, and can discard dead letters.
+func (s *state) purgeEvents(p command.PurgeEvents) command.PlainResult {
+	e := s.emitter(p.EmitterRef)
+	if e == nil {
+		return command.PlainResult{Status: command.NoSuchEmitter}
+	}
+
+	// A stuck batch has the id of its first event. Whoever looks that up later should learn what has become of it.
+	var closed []closedLetter
+	for _, seq := range p.Seqs {
+		if head, ok := e.stuckHead(seq); ok {
+			closed = append(closed, closedLetter{ref: e.ref(), seq: seq, position: head.Head, kind: delivery.Discarded, stamp: s.stamp})
+		}
+	}
+
+	result := s.purge(p.Purge())
+	if result.Status != command.OK {
+		return result
+	}
+
+	for _, l := range closed {
+		s.rememberClosed(l)
+	}
+	for _, h := range p.Heads {
+		if t, ok := e.stuckHead(h.Seq); ok {
+			wait := t.Wait
+			wait.Head = h.Position
+			s.setWait(e, t, wait)
+			s.markDirty(t.row)
+		}
+	}
+
+	counts := command.PurgeCountsOf(result)
+	if p.Letters {
+		s.purgeLetters(e, p.Seqs, &counts)
+	}
+	return counts.Result()
+}
+
+// purgeLetters discards the open dead letters among seqs, unless a replay has claimed them.
+func (s *state) purgeLetters(e *emitter, seqs []uint64, counts *command.PurgeCounts) {
+	// The newest go first, because removing a letter moves all later ones.
+	for _, seq := range slices.Backward(seqs) {
+		if _, _, state := e.openLetter(seq); state != delivery.LetterOpen {
+			continue
+		}
+		if e.claims[seq] != nil {
+			counts.Kept++
+			continue
+		}
+
+		s.updateLetters(e, &command.Outcome{First: seq, Last: seq, Kind: delivery.Discarded})
+		counts.Discarded++
+	}
+
+	if n := len(seqs); n > 0 {
+		s.dropCarried(e.ch, seqs[0], seqs[n-1])
+		s.markDirty(e.rowProgress)
+	}
+}
+
+// PurgesEvents reports whether the cluster has the feature level for command.PurgeEvents.
+func (m *Machine) PurgesEvents() bool { return m.Feature() >= secondLevel }
+
+// UnfinishedRange is PendingRange for a purge that also takes dead letters. It returns each open one as a range of its own.
+func (m *Machine) UnfinishedRange(ref delivery.EmitterRef, first, last uint64) (Batch, bool) {
+	return m.pendingOrLetter(ref, first, last, false)
 }
 
 // fenceAfterPurge starts a new epoch. The owner then forgets the events that it has read, and can neither send nor lease one

@@ -149,7 +149,18 @@ func (w *world) purge(e EmitterInfo) {
 	if e.Paused {
 		p.Selected = &command.PurgeSelection{PausedAt: e.PausedAt, Seqs: w.some(e.LowWater+1, min(p.Last, e.DecidedSeq), 3)}
 	}
-	w.do(p)
+	if !e.Paused || !w.m.PurgesEvents() {
+		w.do(p)
+		return
+	}
+
+	// Resolved events may be dead letters.
+	events := command.PurgeEvents{EmitterRef: p.EmitterRef, Last: p.Last, PurgeSelection: *p.Selected, Letters: w.IntN(2) == 0}
+	events.Seqs = oneOf(w, events.Seqs, w.some(1, min(p.Last, e.DecidedSeq), 6))
+	for _, seq := range events.Seqs {
+		events.Heads = append(events.Heads, command.Head{Seq: seq + 1, Position: event.Position{Index: w.index, Ordinal: uint32(seq)}})
+	}
+	w.do(events)
 }
 
 func (w *world) cancel(e EmitterInfo) {

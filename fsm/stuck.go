@@ -80,6 +80,13 @@ func (e *emitter) stuckLetter(seq uint64) (FailedDelivery, bool) {
 	return l, true
 }
 
+// stuckHead returns the retry state of a batch that has blocked a key, if seq is its first pending event.
+func (e *emitter) stuckHead(seq uint64) (*retry, bool) {
+	b, ok := e.batches.find(seq)
+	t := e.retries[b.First]
+	return t, ok && t != nil && !t.Head.IsZero() && e.nextUnresolved(b.First, b.Last) == seq
+}
+
 func (e *emitter) pendingIn(b Batch) (n int) {
 	for seq := b.First; seq <= b.Last; seq++ {
 		if !e.has(seq) {
@@ -186,7 +193,7 @@ func (m *Machine) FindStuck(id string) (FailedDelivery, bool) {
 }
 
 // discardStuck discards the whole batch of the pending delivery seq, and reports whether it was stuck.
-// A batch cannot lose a single member, because its id stands for its content (I6).
+// Only a purge takes single events out of a batch, because that needs a pause (I6).
 func (s *state) discardStuck(e *emitter, seq uint64) bool {
 	l, ok := e.stuckLetter(seq)
 	if !ok {

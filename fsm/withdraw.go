@@ -81,6 +81,10 @@ func (m *Machine) EmittersWithCancellable() (all []EmitterInfo) {
 
 // CancellableRange is like PendingRange, but also returns open poison.
 func (m *Machine) CancellableRange(ref delivery.EmitterRef, first, last uint64) (Batch, bool) {
+	return m.pendingOrLetter(ref, first, last, true)
+}
+
+func (m *Machine) pendingOrLetter(ref delivery.EmitterRef, first, last uint64, onlyPoison bool) (Batch, bool) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 
@@ -93,14 +97,14 @@ func (m *Machine) CancellableRange(ref delivery.EmitterRef, first, last uint64) 
 	if found {
 		last = pending.First - 1
 	}
-	if poison, ok := e.firstOpenPoison(first, last); ok {
-		return Batch{First: poison, Last: poison}, true
+	if letter, ok := e.firstOpenLetter(first, last, onlyPoison); ok {
+		return Batch{First: letter, Last: letter}, true
 	}
 	return pending, found
 }
 
-func (e *emitter) firstOpenPoison(first, last uint64) (seq uint64, found bool) {
-	if e.poison == 0 {
+func (e *emitter) firstOpenLetter(first, last uint64, onlyPoison bool) (seq uint64, found bool) {
+	if onlyPoison && e.poison == 0 {
 		return 0, false
 	}
 
@@ -109,7 +113,7 @@ func (e *emitter) firstOpenPoison(first, last uint64) (seq uint64, found bool) {
 			break
 		}
 		end := min(last, d.first+uint64(len(d.letters))-1)
-		for seq := max(first, d.first); d.poison && seq <= end; seq++ {
+		for seq := max(first, d.first); (d.poison || !onlyPoison) && seq <= end; seq++ {
 			if !d.letters[seq-d.first].closed {
 				return seq, true
 			}

@@ -22,7 +22,8 @@ import (
 // promotion that was sent by mistake, and r for a receipt.
 type mailer struct {
 	queues
-	status atomic.Int64 // of the webhook's responses, or hangs
+	emitter string       // the spec of the webhook
+	status  atomic.Int64 // of the webhook's responses, or hangs
 
 	mu       sync.Mutex
 	received []string // the ids in each request that got a 200
@@ -39,8 +40,8 @@ func withMailer(t *testing.T, nodes int, order, settings string, test func(*test
 	withQueues(t, nodes, func(t *testing.T, q queues) {
 		m := &mailer{queues: q}
 		m.status.Store(http.StatusOK)
-		q.declare(fmt.Sprintf(`"order":%q`, order), "",
-			fmt.Sprintf(`{"name":"mail","kind":"webhook",%s"webhook":{"url":%q,"mode":"plain"}}`, settings, bubble.Server(t, m).URL))
+		m.emitter = fmt.Sprintf(`{"name":"mail","kind":"webhook",%s"webhook":{"url":%q,"mode":"plain"}}`, settings, bubble.Server(t, m).URL)
+		q.declare(fmt.Sprintf(`"order":%q`, order), "", m.emitter)
 		test(t, m)
 	})
 }

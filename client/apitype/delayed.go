@@ -29,6 +29,12 @@ type PendingSelector struct {
 	// Since and Until limit when the event was accepted, both inclusive: a time in RFC 3339, or an age such as 2h.
 	Since string `json:"since,omitempty"`
 	Until string `json:"until,omitempty"`
+
+	// Key is an order key, and EventID the id that the producer gave the event. Position tells events with the same id apart.
+	// With any of them, a purge also takes invalid events and dead letters. They need feature level 2.
+	Key      string   `json:"key,omitempty"`
+	EventID  string   `json:"event_id,omitempty"`
+	Position Position `json:"position,omitzero"`
 }
 
 // The statuses of a cancellation.

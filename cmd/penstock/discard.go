@@ -19,8 +19,12 @@ func (a *app) dlqDiscardCommand() *cobra.Command {
 	var r apitype.DiscardRequest
 	c := &cobra.Command{
 		Use:   "discard (CHANNEL[/EMITTER] [EVENT...] | --id ID,...) --reason TEXT",
-		Short: "Discard failed events permanently",
+		Short: "Discard failed or pending events permanently",
 		Long: `Discard failed events, so that they are never delivered. The ledger counts them as discarded.
+
+With CHANNEL/EMITTER and event ids, the command also takes waiting events, and single events of a parked batch, while the
+emitter is paused. Without a pause, discarding a parked event sends the events behind it, so the command asks for confirmation
+if there are any. To discard all events of a key, use "penstock emitter purge --event-key".
 
 Without event ids, the command counts the matching events and asks for confirmation, or requires --yes in a script.
 Events that fail after the count are kept, and so are parked events unless you pass --state parked.`,
@@ -49,11 +53,7 @@ func (a *app) discard(ctx context.Context, f eventFinder, events []eventRef, r a
 		return a.discardSelected(ctx, f.client, r)
 	}
 
-	ids, err := findAll(ctx, events, f.letterIDToDiscard)
-	if err != nil {
-		return err
-	}
-	return a.runActionByID(ctx, discardByID, ids, apitype.ActionRequest{Reason: r.Reason, DryRun: r.DryRun})
+	return a.discardEvents(ctx, f, events, apitype.ActionRequest{Reason: r.Reason, DryRun: r.DryRun})
 }
 
 // discardResult is the result of a discard for one emitter. Selected and Until come from the initial count.

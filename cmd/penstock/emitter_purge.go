@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -18,25 +19,27 @@ func (a *app) emitterPurgeCommand() *cobra.Command {
 	var flags apitype.PurgeRequest
 	c := a.singleEmitterCommand("purge", "Discard an emitter's pending events permanently",
 		`Discard an emitter's pending events, whether they are waiting, retrying, parked, leased or delayed. The ledger counts them
-as discarded. Other emitters, dead letters and jobs are left alone. The purge first waits a few seconds for running attempts,
+as discarded. Other emitters and jobs are left alone. The purge first waits a few seconds for running attempts,
 and says how many events may have arrived because theirs took longer.
 
 The command counts the events and asks for confirmation, or requires --yes in a script. Events that arrive after the count
-are kept. To select events with --type, --since or --until, pause the emitter first.
+are kept. To select events with --event-key, --type, --since or --until, pause the emitter first. Only --event-key also
+takes dead letters and invalid events.
 
-A batch that may have been sent is discarded whole or not at all. The command exits with 1 if matching events remain for
-that reason, which can happen only if batch.events is above 1.`,
+A batch that may have been sent is discarded whole or not at all, unless it is parked. The command exits with 1 if matching
+events remain for that reason, which can happen only if batch.events is above 1.`,
 		func(ctx context.Context, c *client.Client, channel, name string) error {
 			return a.purge(ctx, c, target{channel, name}, flags)
 		})
 
 	addPendingSelector(c, &flags.PendingSelector)
+	c.Flags().StringVar(&flags.Key, "event-key", "", "only this order key, including its dead letters")
 	c.Flags().StringVar(&flags.Reason, "reason", "", "reason to record in the audit trail (required)")
 	c.Flags().BoolVar(&flags.DryRun, "dry-run", false, "count the selected events without discarding them")
 
 	// An unset variable in a script must not turn a selection into a purge of everything.
 	c.PreRunE = func(cmd *cobra.Command, _ []string) error {
-		for _, name := range []string{"type", "since", "until"} {
+		for _, name := range []string{"event-key", "type", "since", "until"} {
 			if f := cmd.Flag(name); f.Changed && f.Value.String() == "" {
 				return usageError{fmt.Errorf("--%s: must not be empty", name)}
 			}
@@ -101,9 +104,7 @@ func (a *app) runPurgePass(ctx context.Context, c *client.Client, t target, r ap
 			return total, err
 		}
 
-		step.Discarded += total.Discarded
-		step.Kept += total.Kept
-		total = step
+		total = addPurged(total, step)
 		if step.Next == "" {
 			return total, nil
 		}
@@ -113,6 +114,16 @@ func (a *app) runPurgePass(ctx context.Context, c *client.Client, t target, r ap
 	}
 }
 
+// addPurged returns the result of a later step, with the counts and the warnings of the earlier ones.
+func addPurged(earlier, step apitype.Purged) apitype.Purged {
+	step.Discarded += earlier.Discarded
+	step.Kept += earlier.Kept
+
+	added := slices.DeleteFunc(step.Warnings, func(text string) bool { return slices.Contains(earlier.Warnings, text) })
+	step.Warnings = append(earlier.Warnings, added...)
+	return step
+}
+
 // printPurged reports the result of r. It fails if a real purge has left matching events.
 func (a *app) printPurged(t target, r apitype.PurgeRequest, purged apitype.Purged) error {
 	discarded, kept := "discarded", "kept"
@@ -120,7 +131,7 @@ func (a *app) printPurged(t target, r apitype.PurgeRequest, purged apitype.Purge
 		discarded, kept = "would discard", "would keep"
 	}
 
-	whyKept := "A batch that may have been sent can't change its contents, so it stays whole if it also has other events. " +
+	whyKept := "A batch that may have been sent can't change its contents, so it stays whole if it also has other events, unless it is parked. " +
 		"Drop delayed events with `penstock delayed cancel` and the same selection. " +
 		"For others, see \"I sent events by mistake\" in docs/operate/troubleshooting.md."
 	if r.PendingSelector == (apitype.PendingSelector{}) {

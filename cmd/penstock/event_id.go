@@ -157,22 +157,6 @@ func (f eventFinder) letterID(ctx context.Context, ref eventRef) (string, error)
 	})
 }
 
-// letterIDToDiscard is letterID, but does not let the id of one event discard a whole parked batch.
-func (f eventFinder) letterIDToDiscard(ctx context.Context, ref eventRef) (string, error) {
-	letterID, err := f.letterID(ctx, ref)
-	namesLetter := ref.kind == assignedID && letterID == ref.id
-	if err != nil || namesLetter {
-		return letterID, err
-	}
-
-	letter, err := f.letter(ctx, letterID)
-	if err == nil && letter.Events > 1 {
-		return "", fmt.Errorf("event %q is in a batch of %d events; fix the destination and resend it with `penstock dlq replay`, "+
-			"or, to discard all of them, use --id %s", ref.id, letter.Events, letterID)
-	}
-	return letterID, err
-}
-
 func (f eventFinder) letter(ctx context.Context, id string) (letter apitype.DeadLetter, err error) {
 	raw, err := f.client.DeadLetter(ctx, id)
 	if err != nil {

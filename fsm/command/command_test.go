@@ -127,6 +127,13 @@ func samples() map[string]Command {
 			Cancel:    Cancel{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, SpecVersion: 3, Deadline: 99, Seqs: []uint64{5, 299}, DedupKey: id},
 			Originals: []Original{{Copy: 299, Seq: 200}, {Copy: 299, Seq: 2}},
 		},
+		"purge-events": PurgeEvents{
+			EmitterRef:     delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8},
+			Last:           300,
+			PurgeSelection: PurgeSelection{PausedAt: 99, Seqs: []uint64{5, 299}},
+			Letters:        true,
+			Heads:          []Head{{Seq: 6, Position: p(1000, 4)}},
+		},
 		"job-steps": JobSteps{
 			ID:         id,
 			Epoch:      4,

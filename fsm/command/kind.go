@@ -43,6 +43,7 @@ const (
 	KindJobSteps       Kind = 34
 	KindJobStartWith   Kind = 35
 	KindWithdraw       Kind = 36
+	KindPurgeEvents    Kind = 37
 
 	LastKind Kind = iota // the number of lines above
 )
@@ -88,6 +89,7 @@ var kinds = [LastKind + 1]struct {
 	KindJobSteps:       {"job-steps", decodeJobSteps},
 	KindJobStartWith:   {"job-start-with", decodeJobStartWith},
 	KindWithdraw:       {"withdraw", decodeWithdraw},
+	KindPurgeEvents:    {"purge-events", decodePurgeEvents},
 }
 
 // String returns the name used in docs/internals/format/command.md.

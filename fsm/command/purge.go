@@ -3,6 +3,7 @@ package command
 import (
 	"fmt"
 
+	"penstock/event"
 	"penstock/fsm/internal/wire"
 	"penstock/internal/delivery"
 )
@@ -18,8 +19,8 @@ type Purge struct {
 	Selected *PurgeSelection
 }
 
-// PurgeSelection lists the deliveries that the owner of a paused emitter has chosen. The owner also sees to it that no batch
-// which may have been sent loses only some of its events, because the log doesn't record attempts that were cut off.
+// PurgeSelection lists the deliveries that the owner of a paused emitter has chosen. The owner also decides which batches
+// may lose only some of their events, because the log doesn't record attempts that were cut off.
 type PurgeSelection struct {
 	// PausedAt is the stamp of the pause. The choice holds only while nothing is sent, so the result is StaleSpec after a resume.
 	PausedAt int64
@@ -29,7 +30,8 @@ type PurgeSelection struct {
 // PurgeCounts is what a Purge has done.
 type PurgeCounts struct {
 	Discarded uint64 `json:"discarded"`
-	// Kept counts the deliveries that share a batch with others that stay, if that batch may have been sent (I6).
+	// Kept counts the deliveries that share a batch with others that stay, if that batch may have been sent (I6). It also
+	// counts the dead letters that are being replayed.
 	Kept uint64 `json:"kept"`
 }
 
@@ -62,6 +64,60 @@ func decodePurge(r *wire.Reader) Command {
 	c := Purge{EmitterRef: readEmitterRef(r), Last: r.Uint()}
 	if r.Len() > 0 {
 		c.Selected = &PurgeSelection{PausedAt: r.Int(), Seqs: readSeqs(r)}
+	}
+	return c
+}
+
+// PurgeEvents replaces a Purge with a selection from feature level 2 on, and has the same result. It can also take events out of
+// a parked batch, and discard dead letters.
+type PurgeEvents struct {
+	delivery.EmitterRef
+	Last uint64
+	PurgeSelection
+	// Letters makes it discard those of Seqs that are open dead letters too.
+	Letters bool
+	// Heads has the first remaining event of each stuck batch that loses some, because the state has no positions.
+	Heads []Head
+}
+
+// Head is the first pending event of a batch.
+type Head struct {
+	Seq      uint64
+	Position event.Position
+}
+
+// Purge returns the command that discards the same pending events.
+func (c PurgeEvents) Purge() Purge {
+	return Purge{EmitterRef: c.EmitterRef, Last: c.Last, Selected: &c.PurgeSelection}
+}
+
+// Kind implements Command.
+func (PurgeEvents) Kind() Kind { return KindPurgeEvents }
+
+// Append appends | channel n | emitter n | last n | paused at z | seqs | letters b | count n | { seq n | position } ... |.
+func (c PurgeEvents) Append(dst []byte) []byte {
+	dst = wire.AppendUint(wire.AppendUint(wire.AppendUint(head(dst, KindPurgeEvents), c.ChannelIndex), c.EmitterIndex), c.Last)
+	dst = appendSeqs(wire.AppendInt(dst, c.PausedAt), c.Seqs)
+	dst = wire.AppendUint(wire.AppendBool(dst, c.Letters), uint64(len(c.Heads)))
+	for _, h := range c.Heads {
+		dst = appendPosition(wire.AppendUint(dst, h.Seq), h.Position)
+	}
+	return dst
+}
+
+func decodePurgeEvents(r *wire.Reader) Command {
+	c := PurgeEvents{
+		EmitterRef:     readEmitterRef(r),
+		Last:           r.Uint(),
+		PurgeSelection: PurgeSelection{PausedAt: r.Int(), Seqs: readSeqs(r)},
+		Letters:        r.Bool(),
+	}
+	for range r.Count(3) {
+		h := Head{Seq: r.Uint(), Position: readPosition(r)}
+		if h.Position.IsZero() {
+			r.Fail("event %d has no position", h.Seq)
+		}
+		c.Heads = append(c.Heads, h)
 	}
 	return c
 }

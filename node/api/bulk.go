@@ -12,8 +12,11 @@ import (
 	"penstock/client/apitype"
 	"penstock/cluster/peer"
 	"penstock/fsm"
+	"penstock/fsm/command"
+	"penstock/internal/spec"
 	"penstock/node/audit"
 	"penstock/node/dispatch/pending"
+	"penstock/node/storage/logread"
 )
 
 // bulkStep is one step of a purge or of a bulk cancellation.
@@ -45,6 +48,12 @@ func (a *backend) bulkStepOf(ctx context.Context, r *http.Request, req apitype.P
 		action:   action,
 		selector: req.PendingSelector,
 	}
+	if prob := a.checkNamed(ctx, &step); prob != nil {
+		if req.DryRun {
+			return bulkStep{}, prob
+		}
+		return bulkStep{}, a.reject(ctx, action, prob)
+	}
 	if req.Cursor == "" {
 		return step, nil
 	}
@@ -56,6 +65,36 @@ func (a *backend) bulkStepOf(ctx context.Context, r *http.Request, req apitype.P
 	}
 	step.Last = min(step.Last, e.NextSeq-1)
 	return step, nil
+}
+
+// checkNamed checks a selection by key, id or position. It narrows the step to the part of the log that a position needs.
+func (a *backend) checkNamed(ctx context.Context, step *bulkStep) *problem {
+	if !step.Selection.NamesEvents() {
+		return nil
+	}
+	if prob := a.requireEnabled(command.PurgeEvents{}, "nothing was discarded"); prob != nil {
+		return prob
+	}
+	if step.Selection.Position.IsZero() {
+		return nil
+	}
+
+	e := &step.emitter
+	seq, err := a.deps.Reader.SeqAt(ctx, e.ChannelIndex, step.Selection.Position)
+	if errors.Is(err, logread.ErrNoEvent) {
+		return newProblem(http.StatusNotFound, apitype.KindNotFound, "no such event",
+			fmt.Sprintf("channel %s has no event at position %s", e.Channel, step.Selection.Position)).notCommitted()
+	}
+	if err != nil {
+		return readProblem(err).notCommitted()
+	}
+	step.Last = min(step.Last, seq)
+
+	// Whether an ordered batch may lose the event depends on the batches before it.
+	if batch, _ := a.deps.Machine.BatchOf(e.EmitterRef, seq); (batch.First == batch.Last && e.Spec.Batch.Events == 1) || e.Order == spec.OrderNone {
+		step.First = step.Last
+	}
+	return nil
 }
 
 func checkBulk(req apitype.PurgeRequest) *problem {

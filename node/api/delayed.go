@@ -11,6 +11,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/emit"
+	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/humanize"
 	"penstock/internal/spec"
@@ -81,8 +82,19 @@ func (a *backend) emittersOf(ch fsm.ChannelInfo) []fsm.EmitterInfo {
 
 // selectionOf checks a selector by the rules for dead letters.
 func (a *backend) selectionOf(in apitype.PendingSelector) (pending.Selection, *problem) {
+	if len(in.Key) > event.MaxAttributeBytes || len(in.EventID) > event.MaxAttributeBytes {
+		return pending.Selection{}, badRequest(fmt.Sprintf("key and event_id: want at most %d bytes each", event.MaxAttributeBytes)).notCommitted()
+	}
+
 	s, prob := a.parseSelector(apitype.Selector{Type: in.Type, Since: in.Since, Until: in.Until})
-	return pending.Selection{Type: s.Job.Type, Since: s.Job.Since, Until: s.Job.Until}, prob
+	return pending.Selection{
+		Type:     s.Job.Type,
+		Since:    s.Job.Since,
+		Until:    s.Job.Until,
+		Key:      in.Key,
+		EventID:  in.EventID,
+		Position: event.Position(in.Position),
+	}, prob
 }
 
 const listCursorFormat = "%d.%d.%d"
@@ -248,10 +260,13 @@ func (a delayedAPI) cancelSelected(r *http.Request, in body[apitype.CancelSelect
 // selectorText describes a selector for the audit trail.
 func selectorText(s apitype.PendingSelector) string {
 	var parts []string
-	for _, field := range [][2]string{{"type", s.Type}, {"since", s.Since}, {"until", s.Until}} {
+	for _, field := range [][2]string{{"type", s.Type}, {"since", s.Since}, {"until", s.Until}, {"key", s.Key}, {"event", s.EventID}} {
 		if field[1] != "" {
 			parts = append(parts, field[0]+" "+field[1])
 		}
+	}
+	if !s.Position.IsZero() {
+		parts = append(parts, "position "+s.Position.String())
 	}
 	return cmp.Or(strings.Join(parts, ", "), "all")
 }

@@ -3,12 +3,14 @@ package api
 import (
 	"context"
 	"net/http"
+	"slices"
 	"strings"
 
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/humanize"
+	"penstock/internal/spec"
 	"penstock/node/audit"
 	"penstock/node/dispatch/pending"
 )
@@ -34,7 +36,10 @@ func (a statusAPI) purgeEmitter(r *http.Request, in body[apitype.PurgeRequest]) 
 
 	result := pending.PurgeResult{Next: step.Last + 1}
 	var running runningAttempts
+	var warnings []string
 	switch {
+	case step.Selection.NamesEvents():
+		result, warnings, prob = a.purgeNamed(ctx, step)
 	case req.PendingSelector != apitype.PendingSelector{}:
 		result, prob = a.purgeSelected(ctx, action, e, step.Bulk, selectorText(req.PendingSelector))
 	case req.DryRun:
@@ -52,13 +57,18 @@ func (a statusAPI) purgeEmitter(r *http.Request, in body[apitype.PurgeRequest]) 
 		return apitype.Purged{}, prob.unsafeToRepeat(purgeAdvice)
 	}
 
+	if result.LeftParked > 0 {
+		warnings = append(warnings, "the same batches have "+humanize.Count(result.LeftParked, "other event")+
+			", still parked; see `penstock dlq "+e.Channel+"/"+e.Emitter+" --state parked`")
+	}
+
 	return apitype.Purged{
 		Discarded: result.Discarded,
 		Kept:      result.Kept,
 		InFlight:  running.events,
 		Next:      step.cursorAt(result.Next),
 		Start:     step.cursorAt(0),
-		Warnings:  append(running.warnings(), a.leftByPurge(e, req.PendingSelector)...),
+		Warnings:  slices.Concat(warnings, running.warnings(), a.leftByPurge(&step)),
 	}, nil
 }
 
@@ -134,6 +144,67 @@ func (a *backend) purgeAll(ctx context.Context, action audit.Action, e fsm.Emitt
 	return counts, running, prob
 }
 
+// purgeNamed takes a step of a purge by key, id or position. It begins with a dry run, because the audit record names the events
+// and is written before they go.
+func (a statusAPI) purgeNamed(ctx context.Context, step bulkStep) (result pending.PurgeResult, warnings []string, prob *problem) {
+	e, selection := step.emitter, selectorText(step.selector)
+	if !e.Paused && !step.DryRun {
+		return result, nil, a.rejectUnpaused(ctx, step.action, e)
+	}
+
+	count := step.Bulk
+	count.DryRun = true
+	if result, prob = a.purgeSelected(ctx, step.action, e, count, selection); prob != nil {
+		return result, nil, prob
+	}
+
+	var seqs []uint64
+	for _, named := range result.Named {
+		seqs = append(seqs, named.Seq)
+		step.action.Targets = append(step.action.Targets, audit.EventTarget(named.ID))
+	}
+	if step.Selection.Key == "" {
+		warnings = waitingWarnings(&e, a.deps.Pending.WaitingAfter(ctx, &e, seqs))
+	}
+	if step.DryRun {
+		return result, warnings, nil
+	}
+
+	// Discard no more than the record names. The next step takes the rest.
+	step.Last = min(step.Last, result.Next-1)
+	result, prob = a.purgeSelected(ctx, step.action, e, step.Bulk, selection)
+	return result, warnings, prob
+}
+
+// waitingWarnings says what becomes of the events that wait behind discarded ones, which an operator may have meant too.
+func waitingWarnings(e *fsm.EmitterInfo, w pending.Waiting) []string {
+	if w == (pending.Waiting{}) {
+		return nil
+	}
+
+	events := humanize.Count(w.Events, "later event")
+	switch {
+	case w.Incomplete && w.Events == 0:
+		events = "any later events"
+	case w.Incomplete:
+		events = "at least " + events
+	}
+	if e.Order == spec.OrderKey {
+		events += " with the same key"
+	}
+
+	purge := "`penstock emitter purge " + e.Channel + "/" + e.Emitter + " --event-key KEY --reason REASON`"
+	if e.Paused {
+		return []string{events + " will still be sent after the pause; to discard all events of a key, run " + purge}
+	}
+	return []string{events + " will be sent at once; to discard all events of a key, first pause the emitter, and then run " + purge}
+}
+
+func (a statusAPI) rejectUnpaused(ctx context.Context, action audit.Action, e fsm.EmitterInfo) *problem {
+	return a.reject(ctx, action, newProblem(http.StatusConflict, apitype.KindConflict, "not purged",
+		"a purge with a selection needs a paused emitter; run penstock emitter pause "+e.Channel+"/"+e.Emitter).notCommitted())
+}
+
 // purgeSelected has the owner take one step. selection describes the step's selection for the audit trail.
 func (a statusAPI) purgeSelected(ctx context.Context, action audit.Action, e fsm.EmitterInfo, step pending.Bulk, selection string) (pending.PurgeResult, *problem) {
 	if step.DryRun {
@@ -141,8 +212,7 @@ func (a statusAPI) purgeSelected(ctx context.Context, action audit.Action, e fsm
 		return result, stepProblem(err)
 	}
 	if !e.Paused {
-		return pending.PurgeResult{}, a.reject(ctx, action, newProblem(http.StatusConflict, apitype.KindConflict, "not purged",
-			"a purge with a selection needs a paused emitter; run penstock emitter pause "+e.Channel+"/"+e.Emitter).notCommitted())
+		return pending.PurgeResult{}, a.rejectUnpaused(ctx, action, e)
 	}
 
 	var result pending.PurgeResult
@@ -173,7 +243,8 @@ func purgeDetail(counts command.PurgeCounts) string {
 }
 
 // leftByPurge warns of the emitter's dead letters and jobs, which may still reach its destination after a purge.
-func (a statusAPI) leftByPurge(e fsm.EmitterInfo, purged apitype.PendingSelector) (warnings []string) {
+func (a statusAPI) leftByPurge(step *bulkStep) (warnings []string) {
+	e, purged := step.emitter, step.selector
 	selection := e.Channel + "/" + e.Emitter
 	if purged.Type != "" {
 		selection += " --type " + humanize.Shell(purged.Type)
@@ -191,7 +262,8 @@ func (a statusAPI) leftByPurge(e fsm.EmitterInfo, purged apitype.PendingSelector
 		remedy = "drop them with `penstock dlq discard " + selection + " --reason REASON`"
 	}
 
-	if letters, _, _ := a.deps.Machine.FailedDeliveryPage(fsm.LetterQuery{Channel: e.Channel, Emitter: e.Emitter, Limit: 1}); len(letters) > 0 {
+	letters, _, _ := a.deps.Machine.FailedDeliveryPage(fsm.LetterQuery{Channel: e.Channel, Emitter: e.Emitter, Limit: 1})
+	if len(letters) > 0 && !step.Selection.NamesEvents() {
 		warnings = append(warnings, "a purge leaves the emitter's dead letters alone, and they may still be replayed; list them with `penstock dlq list "+selection+
 			"`, and "+remedy)
 	}

@@ -94,7 +94,7 @@ func (r *resolved) note(o command.Outcome, stamp int64) {
 
 var resolving = []command.Kind{
 	command.KindOutcomes, command.KindAssign, command.KindVerdicts, command.KindPurge, command.KindJobMove, command.KindCancel,
-	command.KindWithdraw,
+	command.KindWithdraw, command.KindPurgeEvents,
 }
 
 // decodeResolving decodes a command that can resolve deliveries. It returns nil for any other command, and for a malformed
@@ -107,8 +107,12 @@ func decodeResolving(c []byte) command.Command {
 	if err != nil {
 		return nil
 	}
-	if w, ok := decoded.(command.Withdraw); ok {
-		return w.Cancel
+
+	switch cmd := decoded.(type) {
+	case command.Withdraw:
+		return cmd.Cancel
+	case command.PurgeEvents:
+		return cmd.Purge()
 	}
 	return decoded
 }

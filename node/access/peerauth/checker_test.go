@@ -122,7 +122,7 @@ func TestEveryCommandAndMethodNeedsItsRole(t *testing.T) {
 		"operator":              {"emitter-pause", "job-start", "job-control", "gap-decision", "job-start-with", "dlq.replay", "emitter.retry", "emitter.test"},
 		"admin":                 {"channel-put", "channel-delete", "cluster.member"},
 		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-request", "source-forget", "verdicts", "removed-nodes", "source-gap", "job-move", "cancel", "job-steps", "withdraw", "cluster.log-read", "cluster.snapshot-read", "history.offer", "history.extent", "node.report", "node.hashes", "emitter.reach"},
-		"operator admin":        {"dedup-bound", "purge"},
+		"operator admin":        {"dedup-bound", "purge", "purge-events"},
 		"admin node":            {"assign", "handover", "calendar"},
 		"operator node":         {"outcomes", "replay-claim", "replay-release", "discard"},
 		"operator admin node":   {"audit-intent"},

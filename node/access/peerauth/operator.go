@@ -47,6 +47,8 @@ func (c *Checker) channelsOfCommand(encoded []byte) []string {
 		return c.channelOf(cmd.EmitterRef)
 	case command.Purge:
 		return c.channelOf(cmd.EmitterRef)
+	case command.PurgeEvents:
+		return c.channelOf(cmd.EmitterRef)
 	case command.Outcomes:
 		return c.channelOf(cmd.EmitterRef)
 	case command.ReplayClaim:

@@ -41,6 +41,7 @@ var commands = map[command.Kind]policy{
 	command.KindEmitterPause:  {roles: operator, channels: (*Checker).channelsOfCommand},
 	command.KindGapDecision:   {roles: operator, channels: (*Checker).channelsOfCommand},
 	command.KindPurge:         {roles: staff, channels: (*Checker).channelsOfCommand},
+	command.KindPurgeEvents:   {roles: staff, channels: (*Checker).channelsOfCommand},
 
 	// A restore writes events, so checkRestore requires the role producer as well.
 	command.KindRestoreBegin:   {roles: admin},

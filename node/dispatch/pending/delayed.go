@@ -40,12 +40,27 @@ type Selection struct {
 	// Since and Until are the earliest and the latest stamp of the event's commit, or 0 for no limit.
 	Since int64 `json:"since,omitempty"`
 	Until int64 `json:"until,omitempty"`
+
+	// These need feature level 2. Key is an order key.
+	Key      string         `json:"key,omitempty"`
+	EventID  string         `json:"event_id,omitempty"`
+	Position event.Position `json:"position,omitzero"`
 }
+
+// NamesEvents reports whether the selection is for certain events, or those of one key. A purge then takes them in any state.
+func (s Selection) NamesEvents() bool { return s.Key != "" || s.EventID != "" || !s.Position.IsZero() }
 
 func (s Selection) selects(d *emit.Delivery) bool {
 	if d.Accepted < s.Since || (s.Until != 0 && d.Accepted > s.Until) {
 		return false
 	}
+	if (s.Key != "" && d.Event.OrderKey() != s.Key) || (s.EventID != "" && d.Event.ID != s.EventID) {
+		return false
+	}
+	if !s.Position.IsZero() && d.Position != s.Position {
+		return false
+	}
+
 	rule := fsm.Job{JobStart: command.JobStart{Type: s.Type}}
 	return rule.SelectsType(d.Event.Type)
 }
@@ -84,13 +99,14 @@ func (s *Service) visitRuns(ctx context.Context, e *fsm.EmitterInfo, nextRun run
 		var decodeErr error
 		applied, _ := s.deps.Machine.Applied()
 		err := s.deps.Reader.Numbered(ctx, e.ChannelIndex, run.First, applied, &cursor, func(n logread.Numbered) bool {
-			d := emit.Delivery{Seq: n.Seq, Position: n.Position(), Accepted: n.Request.StampOf(n.I)}
+			envelope := n.Request.Envelope(n.I)
+			d := emit.Delivery{Seq: n.Seq, Position: n.Position(), OrderKey: envelope.OrderKey, Accepted: n.Request.StampOf(n.I)}
 			if d.Event, decodeErr = n.Event(); decodeErr != nil {
 				return false
 			}
 
 			if !d.Event.Addressees().Excludes(e.Emitter) {
-				more = visit(&d, n.Request.Envelope(n.I).Flags&event.FlagPoison != 0)
+				more = visit(&d, envelope.Flags&event.FlagPoison != 0)
 			}
 
 			next = n.Seq + 1
@@ -101,10 +117,10 @@ func (s *Service) visitRuns(ctx context.Context, e *fsm.EmitterInfo, nextRun run
 			continue
 		}
 
-		// A read may fail because its event was resolved, and deleted, in the meantime. Lost poison can't be sent either.
+		// A read may fail because its event was resolved, and deleted, in the meantime. A lost dead letter can't be sent either.
 		_, stillWanted := nextRun(e.EmitterRef, next, next)
-		lostPoison := errors.As(err, new(*logread.LostError)) && s.deps.Machine.Resolved(e.EmitterRef, next)
-		if ctx.Err() != nil || (stillWanted && !lostPoison) {
+		lostLetter := errors.As(err, new(*logread.LostError)) && s.deps.Machine.Resolved(e.EmitterRef, next)
+		if ctx.Err() != nil || (stillWanted && !lostLetter) {
 			return next, fmt.Errorf("read event %d of the channel: %w", next, cmp.Or(decodeErr, err, errLogEnds))
 		}
 		next++

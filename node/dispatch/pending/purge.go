@@ -1,21 +1,20 @@
 package pending
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"penstock/cluster/peer"
-	"penstock/emit"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/loop"
+	"penstock/internal/spec"
 )
 
 // A purge with a selection differs from a cancellation in that its events may be due. So nothing must be sent while they are
-// chosen, which takes a pause, and a batch that may have been sent is discarded whole or not at all (I6).
+// chosen, which takes a pause. A batch that may be on its way is discarded whole or not at all, but a parked one may lose events (I6).
 
 const purgeMethod peer.Method[purgeRequest, PurgeResult] = "emitter.purge"
 
@@ -37,7 +36,21 @@ type PurgeResult struct {
 	InFlight uint64 `json:"in_flight,omitempty"`
 	// NoVerdicts stands for ErrNoVerdicts between nodes.
 	NoVerdicts bool `json:"no_verdicts,omitempty"`
+
+	// LeftParked counts the events that stay in the parked batches which have lost others.
+	LeftParked uint64 `json:"left_parked,omitempty"`
+	// Named has the first discarded events, if the selection names events.
+	Named []NamedEvent `json:"named,omitempty"`
 }
+
+// NamedEvent is an event that a purge discards.
+type NamedEvent struct {
+	Seq uint64 `json:"seq"`
+	ID  string `json:"id"`
+}
+
+// maxNamed limits PurgeResult.Named.
+const maxNamed = 500
 
 // PurgeSelected takes one step of about two seconds in discarding an emitter's selected events. Only a dry run works without
 // a pause. It fails while a paused emitter still waits for its attempts. After an error the step can be repeated.
@@ -81,14 +94,16 @@ func (p *purgeStep) run(ctx context.Context) (PurgeResult, error) {
 			return out, err
 		}
 
-		discarded := uint64(len(chosen.seqs))
-		if !p.DryRun && discarded > 0 {
-			if discarded, err = p.commit(ctx, chosen.seqs); err != nil {
+		counts := command.PurgeCounts{Discarded: uint64(len(chosen.seqs))}
+		if !p.DryRun && counts.Discarded > 0 {
+			if counts, err = p.commit(ctx, chosen); err != nil {
 				return out, err
 			}
 		}
-		out.Discarded += discarded
-		out.Kept += chosen.kept
+		out.Discarded += counts.Discarded
+		out.Kept += counts.Kept + chosen.kept
+		out.LeftParked += chosen.leftParked
+		out.Named = append(out.Named, chosen.named[:min(len(chosen.named), maxNamed-len(out.Named))]...)
 		out.Next = chosen.next
 
 		if out.Next > p.Last || !time.Now().Before(p.stopAt) {
@@ -102,7 +117,9 @@ type purgeStep struct {
 	*Service
 	Bulk
 	emitter  *fsm.EmitterInfo
+	channel  spec.Channel
 	sentUpTo uint64
+	held     *lanes
 	stopAt   time.Time
 }
 
@@ -121,11 +138,12 @@ func (s *Service) preparePurge(ctx context.Context, q Bulk, stopAt time.Time) (*
 		}
 		sentUpTo, running = s.deps.SentUpTo(e)
 	}
-	p := &purgeStep{Service: s, Bulk: q, emitter: e, sentUpTo: sentUpTo, stopAt: stopAt}
+	ch, _ := s.deps.Machine.ChannelByIndex(e.ChannelIndex)
+	p := &purgeStep{Service: s, Bulk: q, emitter: e, channel: ch.Spec, sentUpTo: sentUpTo, held: s.held.of(e), stopAt: stopAt}
 
 	// Only closed batches get verdicts and outcomes.
 	if q.Last > e.CutSeq && !q.DryRun {
-		if _, err := p.commit(ctx, nil); err != nil {
+		if _, err := p.commit(ctx, purgeChoice{}); err != nil {
 			return nil, err
 		}
 	}
@@ -137,91 +155,29 @@ func (s *Service) preparePurge(ctx context.Context, q Bulk, stopAt time.Time) (*
 	return p, s.awaitVerdicts(ctx, q.Ref, p.batchAt(q.Last).Last)
 }
 
-// purgeChoice is the result of examining some whole batches.
-type purgeChoice struct {
-	seqs []uint64 // to discard
-	kept uint64
-	next uint64 // the first sequence number that was not examined
-}
-
-// examinedBatch is what a purge has seen of one batch's pending events.
-type examinedBatch struct {
-	fsm.Batch
-	selected     []uint64
-	hasOthers    bool
-	lastAccepted int64
-}
-
-// choose examines batches, beginning with the one that contains first, until it has enough for one command or its time is up.
-func (p *purgeStep) choose(ctx context.Context, first uint64) (purgeChoice, error) {
-	chosen := purgeChoice{next: p.Last + 1}
-
-	var batch examinedBatch
-	endBatch := func() {
-		if len(batch.selected) > 0 && batch.hasOthers && p.mayHaveBeenSent(&batch) {
-			chosen.kept += uint64(len(batch.selected))
-		} else {
-			chosen.seqs = append(chosen.seqs, batch.selected...)
-		}
+// commit discards the chosen events, and counts those that were still unfinished. It also closes the batch of the step's last event.
+func (p *purgeStep) commit(ctx context.Context, chosen purgeChoice) (none command.PurgeCounts, _ error) {
+	purge := command.PurgeEvents{
+		EmitterRef:     p.Ref,
+		Last:           p.Last,
+		PurgeSelection: command.PurgeSelection{PausedAt: p.emitter.PausedAt, Seqs: chosen.seqs},
+		Letters:        p.Selection.NamesEvents(),
+		Heads:          chosen.heads,
 	}
 
-	// Read the batches at both ends in full, because their other events decide too.
-	_, err := p.visitPending(ctx, p.emitter, p.batchAt(first).First, p.batchAt(p.Last).Last, func(d *emit.Delivery) bool {
-		if d.Seq > batch.Last {
-			enough := len(chosen.seqs)+len(batch.selected) >= cancelChunk || !time.Now().Before(p.stopAt)
-			if enough && batch.Last != 0 {
-				chosen.next = d.Seq
-				return false
-			}
-			endBatch()
-			batch = examinedBatch{Batch: p.batchAt(d.Seq), selected: batch.selected[:0]}
-		}
-
-		batch.lastAccepted = d.Accepted
-		if first <= d.Seq && d.Seq <= p.Last && p.Selection.selects(d) {
-			batch.selected = append(batch.selected, d.Seq)
-		} else {
-			batch.hasOthers = true
-		}
-		return true
-	})
-	endBatch()
-	return chosen, cmp.Or(err, ctx.Err())
-}
-
-// batchAt returns the closed batch that contains seq. An event of the open batch stands alone.
-func (p *purgeStep) batchAt(seq uint64) fsm.Batch {
-	if batch, closed := p.deps.Machine.BatchOf(p.Ref, seq); closed {
-		return batch
+	var proposal command.Command = purge
+	if !p.deps.Machine.PurgesEvents() {
+		proposal = purge.Purge()
 	}
-	return fsm.Batch{First: seq, Last: seq}
-}
-
-func (p *purgeStep) mayHaveBeenSent(batch *examinedBatch) bool {
-	if _, tried := p.deps.Machine.Retry(p.Ref, batch.First); tried {
-		return true
-	}
-
-	// Every owner applies the pause before such a batch exists, and begins no attempt at it after that.
-	closedDuringPause := p.emitter.PausedAt != 0 && batch.lastAccepted > p.emitter.PausedAt
-	return batch.First <= p.sentUpTo && !closedDuringPause
-}
-
-// commit discards the events, and returns how many of them were still pending. It also closes the batch of the step's last event.
-func (p *purgeStep) commit(ctx context.Context, seqs []uint64) (uint64, error) {
-	result, err := command.Commit[command.PlainResult](ctx, p.deps.Cluster, command.Purge{
-		EmitterRef: p.Ref,
-		Last:       p.Last,
-		Selected:   &command.PurgeSelection{PausedAt: p.emitter.PausedAt, Seqs: seqs},
-	})
+	result, err := command.Commit[command.PlainResult](ctx, p.deps.Cluster, proposal)
 
 	switch {
 	case err != nil:
-		return 0, fmt.Errorf("commit the purge: %w", err)
+		return none, fmt.Errorf("commit the purge: %w", err)
 	case result.Status == command.Malformed:
-		return 0, fmt.Errorf("a purge with a selection reaches only %d events beyond the oldest pending one", fsm.Window)
+		return none, fmt.Errorf("a purge with a selection reaches only %d events beyond the oldest pending one", fsm.Window)
 	case result.Status != command.OK:
-		return 0, errors.New("the emitter was resumed or removed during the purge")
+		return none, errors.New("the emitter was resumed or removed during the purge")
 	}
-	return command.PurgeCountsOf(result).Discarded, nil
+	return command.PurgeCountsOf(result), nil
 }

@@ -56,6 +56,7 @@ type Service struct {
 	deps    Deps
 	indexes indexes
 	early   earlySends
+	held    heldLanes
 }
 
 // New returns a Service and registers its handlers for the requests of nodes.
