@@ -45,6 +45,8 @@ type SearchProgress struct {
 	FilterFailures int // events that are left out, but might match
 	// FilterFailure is the reason for one of the FilterFailures.
 	FilterFailure string
+	// Field says whether any of the events so far has the field, in a search for one.
+	Field apitype.FieldReport
 	// Percent is the searched part of the log. It is 100 only when no page is left.
 	Percent int
 	// ReachedAt is the time back to which all matches have been yielded, as of the last page. It is zero if that is unknown.
@@ -154,6 +156,7 @@ func (all searchCursors) newest() (newest *searchCursor) {
 
 func (p *SearchProgress) count(page *apitype.SearchResult) {
 	p.Examined += page.Examined
+	p.Field.Add(page)
 	p.FilterFailures += page.FilterFailures
 	if p.FilterFailure == "" && page.NewestFilterFailure != nil {
 		p.FilterFailure = page.NewestFilterFailure.Reason

@@ -36,6 +36,13 @@ func (m *mailer) parked() []apitype.DeadLetter {
 	return ask[apitype.DeadLetterPage](m.nodes[0], "GET /v1/dlq?channel=c&emitter=mail&state=parked&events=true", "").DeadLetters
 }
 
+func (m *mailer) foundParked() (ids []string) {
+	for _, e := range ask[apitype.SearchResult](m.nodes[0], "GET /v1/channels/c/search?delivery=parked", "").Events {
+		ids = append(ids, e.ID)
+	}
+	return ids
+}
+
 // resendParked resumes the emitter, and has it send what is parked.
 func (m *mailer) resendParked() {
 	m.operate("emitters/c/mail/resume", "{}")
@@ -50,6 +57,7 @@ func TestAPurgeByKeyTakesOnlyThatKeyOutOfParkedAndWaitingBatches(t *testing.T) {
 				m.parkPair()
 				m.requireRejectedPurge(`{"key":"p","reason":"not paused"}`, http.StatusConflict)
 				before := m.parked()[0]
+				require.Equal(t, []string{"r1", "p1"}, m.foundParked())
 
 				m.pause()
 				m.requirePurge(params{"key": "p", "dry_run": true}, 3, 0)
@@ -60,6 +68,7 @@ func TestAPurgeByKeyTakesOnlyThatKeyOutOfParkedAndWaitingBatches(t *testing.T) {
 				require.Len(t, after, 1)
 				require.Equal(t, "r1", after[0].EventID, "the batch is named after its first pending event")
 				require.Equal(t, 1, after[0].Events)
+				require.Equal(t, []string{"r1"}, m.foundParked())
 				require.Equal(t, "discarded", ask[apitype.ResolvedLetter](m.nodes[0], "GET /v1/dlq/"+before.ID, "").State)
 
 				audited := ask[json.RawMessage](m.nodes[0], "GET /v1/audit?target=event:p2", "")

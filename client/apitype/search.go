@@ -1,5 +1,7 @@
 package apitype
 
+import "slices"
+
 // SearchResult is one page of a search of a channel's events. A page may be short or empty although more events match.
 // The search has ended only if Next is zero.
 type SearchResult struct {
@@ -26,7 +28,45 @@ type SearchResult struct {
 	// FilterFailures counts the events of this page for which the filter failed. They are not in Events, but might match.
 	FilterFailures      int            `json:"filter_failures"`
 	NewestFilterFailure *FilterFailure `json:"newest_filter_failure,omitempty"`
+
+	// Field is set in a search for a field. It covers only this page, so join those of all pages with FieldReport.Add.
+	Field *FieldReport `json:"field,omitempty"`
 }
+
+// FieldReport tells a search for a value that no event has from one for a field that no event has.
+type FieldReport struct {
+	// Compared counts the events whose data was searched, and Present means that one of them has the field, with any value.
+	Compared int  `json:"compared"`
+	Present  bool `json:"present"`
+	// Similar has a few fields that may have been meant, the likeliest first. It is empty if Present is set.
+	Similar []string `json:"similar,omitempty"`
+}
+
+// MaxSimilarFields limits FieldReport.Similar.
+const MaxSimilarFields = 3
+
+// Add adds the field report of the next page of a search.
+func (f *FieldReport) Add(page *SearchResult) {
+	if page.Field == nil {
+		// An older node doesn't say, so its events may have had the field.
+		f.Present = f.Present || page.Examined > 0
+	} else {
+		f.Compared += page.Field.Compared
+		f.Present = f.Present || page.Field.Present
+		for _, name := range page.Field.Similar {
+			if len(f.Similar) < MaxSimilarFields && !slices.Contains(f.Similar, name) {
+				f.Similar = append(f.Similar, name)
+			}
+		}
+	}
+
+	if f.Present {
+		f.Similar = nil
+	}
+}
+
+// Missing reports whether there were events to compare, and none of them has the field.
+func (f FieldReport) Missing() bool { return f.Compared > 0 && !f.Present }
 
 // FoundEvent is one result of a search.
 type FoundEvent struct {
@@ -59,9 +99,9 @@ type DeliverySummary struct {
 	Replayed bool `json:"replayed,omitempty"`
 }
 
-// SearchStates returns the delivery states by which a search can select.
+// SearchStates returns the delivery states by which a search can select. Parked events are also pending.
 func SearchStates() []string {
-	return []string{"pending", "delivered", "filtered", "dead", "poison", "discarded", "lost"}
+	return []string{"pending", "parked", "delivered", "filtered", "dead", "poison", "discarded", "lost"}
 }
 
 // FilterFailure says why the filter of a search failed for one event.

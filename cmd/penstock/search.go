@@ -32,7 +32,7 @@ func (a *app) searchCommand() *cobra.Command {
 		Short: "Find events, newest first, with their delivery state at each emitter",
 		Long: `Search one channel, or all channels that you may read. An event must match all criteria.
 A single argument is a channel if one has that name, and a search term otherwise. Use --word to search for a channel's name.
-With --output json, each line is one event. The exit code is 6 if no event matches.`,
+With --output json, each line is one event. The exit code is 6 if no event matches, and 1 if none even has the field.`,
 		Example: `  penstock search 4711                       # a word in the data, or an id or a key
   penstock search order=4711 --since 2d      # a field's value, as a number or a string
   penstock search 'data.cents > 1000'        # an expression in CEL
@@ -228,6 +228,9 @@ func deliveryText(d apitype.DeliverySummary) string {
 	if d.Replayed {
 		return d.Emitter + ": delivered by a replay (originally " + d.State + ")"
 	}
+	if d.Parked {
+		return d.Emitter + ": parked"
+	}
 	return d.Emitter + ": " + d.State
 }
 
@@ -241,6 +244,12 @@ func (a *app) reportSearch(found int, channels []string, o client.SearchOptions,
 	where := humanize.Count(len(channels), "channel")
 	if len(channels) == 1 {
 		where = channels[0]
+	}
+
+	if p.Field.Missing() {
+		path, _, _ := strings.Cut(o.Field, "=")
+		return fmt.Errorf("no event has the field %s, among %s searched in %s%s",
+			path, humanize.Count(p.Field.Compared, "event"), where, suggestFields(p.Field.Similar))
 	}
 
 	var reach string
@@ -263,6 +272,13 @@ func (a *app) reportSearch(found int, channels []string, o client.SearchOptions,
 		return errNoMatch
 	}
 	return nil
+}
+
+func suggestFields(similar []string) string {
+	if len(similar) == 0 {
+		return "; write a nested field as customer.id, or search for the value alone"
+	}
+	return "; did you mean " + sanitize(strings.Join(similar, " or ")) + "?"
 }
 
 // phraseWithTime returns phrase followed by the formatted time, or "" for the zero time.

@@ -369,3 +369,24 @@ func TestATailHasTheTimeOfAcceptanceOnRequest(t *testing.T) {
 		require.NotContains(t, s.get(ordersPath).ok(nil).body, "penstockaccepted")
 	})
 }
+
+func TestASearchSaysWhetherAnyEventHasItsField(t *testing.T) {
+	searchable(t, func(t *testing.T, s *surface) {
+		require.Nil(t, s.search("word=1").Field)
+		require.Equal(t, &apitype.FieldReport{Compared: 5, Present: true}, s.search("field=n%3D99").Field)
+		require.Equal(t, &apitype.FieldReport{Compared: 5, Similar: []string{"n"}}, s.search("field=order.n%3D1").Field)
+		require.False(t, s.search("field=x%3D1&key=nobody").Field.Missing(), "no event was compared")
+
+		// The newest event lacks the field, and so does a page that has only that.
+		newest := s.search("field=n%3D99&id=e")
+		require.True(t, newest.Field.Missing())
+
+		for _, other := range []apitype.SearchResult{s.search("field=n%3D99&id=a"), {Examined: 1}} {
+			var all apitype.FieldReport
+			for _, page := range []*apitype.SearchResult{&newest, &other, &newest} {
+				all.Add(page)
+			}
+			require.False(t, all.Missing(), "one page has the field, or comes from an older node")
+		}
+	})
+}

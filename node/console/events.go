@@ -76,6 +76,10 @@ func (v *visit) find() error {
 		return nil
 	}
 
+	if v.Param("until") == "" || v.Param(noFieldParam) != "" {
+		view.NoField = v.missingFieldOf(text, view.Progress.Field)
+	}
+
 	view.Events, view.Channels = firstRows(view.Events), firstRows(view.Channels)
 	return v.show("find", view.title(), view)
 }
@@ -143,7 +147,8 @@ type findView struct {
 	Channels     []string // whose data the caller may search
 	Found        []client.SearchStep
 	Progress     client.SearchProgress
-	DataSearched bool // whether the search of the data reached the end
+	DataSearched bool          // whether the search of the data reached the end
+	NoField      *missingField // as in eventsView
 
 	SearchedBackTo string // the time at which the search has stopped, if it has
 	Channel        string // the only one that was searched, or ""; SearchedBackTo then says nothing about the others
@@ -182,6 +187,8 @@ func (f *findView) title() string {
 		return "Found " + humanize.Count(len(f.Found), "event")
 	case f.SearchedBackTo != "":
 		return "No event was found so far"
+	case f.NoField != nil:
+		return "No event has this field"
 	}
 	return "No event was found"
 }
@@ -220,6 +227,44 @@ type eventsView struct {
 	Filters  []choice
 	Tail     bool
 	Percent  uint64 // of the log that has been searched
+
+	NoField *missingField // nil unless this page and all before it lack the field of the search
+}
+
+// missingField is the field of a search that no event has.
+type missingField struct {
+	Path    string
+	Events  uint64   // that were searched
+	Similar []choice // the same search with other fields
+}
+
+// noFieldParam is in the link that continues a search whose field no event has had so far. Without it, a later page can't know.
+const noFieldParam = "no_field"
+
+// Flag is the value of noFieldParam. m may be nil.
+func (m *missingField) Flag() string {
+	if m == nil {
+		return ""
+	}
+	return "1"
+}
+
+// missingFieldOf returns nil unless the report says that no event has the field of the search text.
+func (v *visit) missingFieldOf(text string, report apitype.FieldReport) *missingField {
+	if !report.Missing() {
+		return nil
+	}
+
+	var o client.SearchOptions
+	o.SetTerm(text)
+	path, value, _ := strings.Cut(o.Field, "=")
+
+	missing := &missingField{Path: path, Events: uint64(report.Compared)}
+	for _, name := range report.Similar {
+		again := link(v.name, "q", name+"="+value, "channel", v.Param("channel"))
+		missing.Similar = append(missing.Similar, choice{Label: name, URL: again})
+	}
+	return missing
 }
 
 func (e *eventsView) noResultYet() bool { return len(e.Events) == 0 && !e.Next.IsZero() }
@@ -366,6 +411,9 @@ func (v *visit) search(view *eventsView) (err error) {
 		return err
 	}
 
+	var field apitype.FieldReport
+	field.Add(&view.SearchResult)
+
 	// One request covers only part of the log, so keep going until there is a result or the time is up.
 	mayContinue := o.Word+o.Field+o.State != "" && !view.Tail
 	deadline := time.Now().Add(searchTimeout)
@@ -375,8 +423,14 @@ func (v *visit) search(view *eventsView) (err error) {
 		if view.SearchResult, err = v.api.Search(v.ctx, view.Channel, o); err != nil {
 			return err
 		}
+		field.Add(&view.SearchResult)
 		view.FilterFailures += earlier.FilterFailures
 		view.NewestFilterFailure = cmp.Or(earlier.NewestFilterFailure, view.NewestFilterFailure)
+	}
+
+	isFirstPage := v.Param("before") == "" && o.After == 0
+	if isFirstPage || v.Param(noFieldParam) != "" {
+		view.NoField = v.missingFieldOf(strings.TrimSpace(v.Param("q")), field)
 	}
 
 	if view.ToIndex > view.FromIndex && view.ReachedIndex >= view.FromIndex && view.ReachedIndex <= view.ToIndex {

@@ -57,6 +57,9 @@ func (s *States) Emitters() int { return len(s.emitters) }
 
 // MayBe reports whether a delivery is in a state, or has an unknown outcome that may be this state.
 func (s *States) MayBe(d apitype.DeliverySummary, state string) bool {
+	if state == fsm.StateParked {
+		return d.Parked
+	}
 	return d.State == state || (d.State == stateResolved && (state == "delivered" || s.ledger[d.Emitter][state] > 0))
 }
 
@@ -64,11 +67,22 @@ func (s *States) MayBe(d apitype.DeliverySummary, state string) bool {
 func (s *States) MayHave(seq uint64, state string) bool {
 	for i := range s.emitters {
 		em := &s.emitters[i]
-		if s.MayBe(apitype.DeliverySummary{Emitter: em.Emitter, State: s.known(em, seq)}, state) {
+		d := apitype.DeliverySummary{Emitter: em.Emitter, State: s.known(em, seq)}
+		d.Parked = state == fsm.StateParked && s.parked(em, seq, d.State)
+		if s.MayBe(d, state) {
 			return true
 		}
 	}
 	return false
+}
+
+// parked reports whether a delivery in the given state belongs to a parked batch.
+func (s *States) parked(em *fsm.EmitterInfo, seq uint64, state string) bool {
+	if state != "pending" {
+		return false
+	}
+	stuck, _ := s.service.machine.StuckAt(em.EmitterRef, seq)
+	return stuck.State == fsm.StateParked
 }
 
 // known returns what the replicated state knows. It asks for a dead letter last, because a pending delivery may
@@ -118,12 +132,8 @@ func (s *States) Of(ctx context.Context, events []Listed) [][]apitype.DeliverySu
 	out := make([][]apitype.DeliverySummary, len(events))
 	for i := range deliveries {
 		for j, d := range deliveries[i] {
-			summary := apitype.DeliverySummary{Emitter: s.emitters[j].Emitter, State: d.State}
-			if d.State == "pending" {
-				stuck, _ := s.service.machine.StuckAt(s.emitters[j].EmitterRef, events[i].Seq)
-				summary.Parked = stuck.State == fsm.StateParked
-			}
-			out[i] = append(out[i], summary)
+			em := &s.emitters[j]
+			out[i] = append(out[i], apitype.DeliverySummary{Emitter: em.Emitter, State: d.State, Parked: s.parked(em, events[i].Seq, d.State)})
 		}
 	}
 	return out

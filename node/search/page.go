@@ -34,6 +34,7 @@ type page struct {
 	expression      *routing.SearchFilter // nil without a filter
 	states          *explain.States
 	counter         *counter
+	fieldNames      *fieldNames // nil without a field
 
 	out     apitype.SearchResult
 	listed  []explain.Listed // the events of out whose sequence numbers are known
@@ -49,7 +50,7 @@ func newPage(q Query, states *explain.States, counter *counter) *page {
 	}
 	types, _ := expr.Compile(selection) // only an expression can fail
 
-	return &page{
+	p := &page{
 		query:   q,
 		idHash:  event.IDHashOf(q.ID),
 		keyHash: event.KeyHashOf(q.Key),
@@ -58,6 +59,10 @@ func newPage(q Query, states *explain.States, counter *counter) *page {
 		counter: counter,
 		out:     apitype.SearchResult{Events: []apitype.FoundEvent{}},
 	}
+	if q.Field.Path != "" {
+		p.fieldNames = newFieldNames(q.Field.Path)
+	}
+	return p
 }
 
 func (p *page) full() bool { return len(p.out.Events) >= p.query.Limit || p.bytes >= pageBytes }
@@ -135,6 +140,9 @@ func (p *page) matchData(ctx context.Context, e *event.Event) (bool, error) {
 	}
 	if err := cores.Spend(ctx, len(e.Data)); err != nil {
 		return false, err
+	}
+	if p.fieldNames != nil {
+		p.fieldNames.look(e)
 	}
 	if word != "" && !hasWord(e, word) {
 		return false, nil

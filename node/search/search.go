@@ -99,6 +99,9 @@ func (s *Service) Page(ctx context.Context, q Query) (apitype.SearchResult, erro
 	}
 
 	p.addStates(ctx)
+	if p.fieldNames != nil {
+		p.out.Field = p.fieldNames.result()
+	}
 	p.out.Next = apitype.Position(next)
 	p.out.ReachedAt = p.calendar.Timestamp(p.reached)
 	p.out.ToIndex = max(applied, q.After) // another node may have been ahead
