@@ -41,6 +41,7 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 	s.lengthenDedup(c, &want)
 	s.noteDefaultType(c, want.Type)
 	old := c.emitters
+	barriers := c.barriersFor(&want)
 	parkedBefore := parkingOf(&c.spec, s.feature)
 	c.spec = want
 	c.canonical = bytes.Clone(p.Spec)
@@ -62,6 +63,7 @@ func (s *state) putChannel(p command.ChannelPut) command.ChannelResult {
 		}
 	}
 
+	s.setBarriers(c, barriers)
 	s.putSources(c)
 	s.dropCarried(c, 1, c.seq)
 

@@ -65,6 +65,7 @@ type emitter struct {
 	routing routing
 
 	discards discards
+	barriers []barrier
 
 	// floorPoint holds back the floor, and only increases. It is a point at or below the first event still needed
 	// at its original position. It is meaningless while there is no such event.
@@ -120,12 +121,15 @@ func (e *emitter) pending() uint64 { return e.ch.seq - e.low - e.count }
 // appendEmitter encodes the values of an emitter that seldom change.
 //
 //	key    channel, emitter
-//	value  owner s, epoch n, paused b, start n; if set: paused at z
+//	value  owner s, epoch n, paused b, start n; if any of the rest is set: paused at z; if set: barriers
 func appendEmitter(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
 	dst = wire.AppendUint(wire.AppendString(dst, e.owner), e.epoch)
 	dst = wire.AppendUint(wire.AppendBool(dst, e.paused), e.start)
-	if e.pausedAt != 0 {
+	if e.pausedAt != 0 || len(e.barriers) > 0 {
 		dst = wire.AppendInt(dst, e.pausedAt)
+	}
+	if len(e.barriers) > 0 {
+		dst = appendBarriers(dst, e.barriers)
 	}
 	return dst, true
 }
@@ -137,6 +141,9 @@ func readEmitter(_ *state, e *emitter, _ rowID, r *wire.Reader) {
 	e.start = r.Uint()
 	if r.Len() > 0 {
 		e.pausedAt = r.Int()
+	}
+	if r.Len() > 0 {
+		e.barriers = readBarriers(r)
 	}
 }
 

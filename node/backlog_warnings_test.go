@@ -20,7 +20,7 @@ func (q queues) previewChange(channel, emitters string) apitype.ChannelPreview {
 	return ask[apitype.ChannelPreview](q.nodes[0], "PUT /v1/channels/c?dry_run=1", `{`+channel+`,"emitters":[`+emitters+`]}`)
 }
 
-func TestAChangeWarnsIfItLetsNewEventsOvertakeWaitingOnes(t *testing.T) {
+func TestAChangeSaysIfNewEventsWillWaitForTheBacklog(t *testing.T) {
 	const (
 		none      = `"order":"none"`
 		total     = `"order":"total"`
@@ -56,7 +56,7 @@ func TestAChangeWarnsIfItLetsNewEventsOvertakeWaitingOnes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withQueues(t, 1, func(t *testing.T, q queues) {
 				warns := func() bool {
-					return strings.Contains(fmt.Sprint(q.previewChange(c.after, c.emitters).Warnings), "overtake")
+					return strings.Contains(fmt.Sprint(q.previewChange(c.after, c.emitters).Warnings), "to keep the order")
 				}
 
 				q.declare(c.before, "")

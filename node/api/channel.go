@@ -141,6 +141,9 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit
 	if prob := a.requireEnabled(cmd, "channel not changed"); prob != nil {
 		return putResponse{}, prob
 	}
+	if prob := a.checkBarriers(have, want); prob != nil {
+		return putResponse{}, a.rejectSpec(ctx, r, action, prob)
+	}
 	if prob := a.verifyPlugins(ctx, want); prob != nil {
 		return putResponse{}, a.rejectSpec(ctx, r, action, prob)
 	}

@@ -3,73 +3,71 @@ package api
 import (
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 
+	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/internal/humanize"
 	"penstock/internal/spec"
 )
 
-// overtakingWarnings names the emitters whose waiting events can be overtaken after a change, although want promises an order.
-func (a channelAPI) overtakingWarnings(have fsm.ChannelInfo, want *spec.Channel) []string {
-	if want.Order == spec.OrderNone {
+// maxBarriers limits the changes whose backlogs one emitter waits for.
+const maxBarriers = 8
+
+// checkBarriers refuses a change that needs a barrier to keep the order, if that barrier can't be set or would never open.
+func (a channelAPI) checkBarriers(have fsm.ChannelInfo, want *spec.Channel) *problem {
+	for _, b := range a.deps.Machine.BarriersFor(want) {
+		awaited := want.Name + "/" + b.Awaited
+		waiting, _ := a.deps.Machine.EmitterNamed(have.Index, b.Emitter)
+		_, parked := a.deps.Machine.Parked(b.AwaitedRef)
+
+		var why string
+		switch {
+		case !a.deps.Machine.SetsBarriers():
+			why = fmt.Sprintf("new events could overtake the backlog of emitter %s; finish the upgrade to feature level 2, which makes them "+
+				"wait, or stop the producers until penstock emitter show %s has no pending events", b.Awaited, awaited)
+		case parked > 0:
+			why = fmt.Sprintf("all new events of emitter %s would have to wait for %s of emitter %s; first replay or discard "+
+				"what penstock dlq list %s --state parked shows", b.Emitter, humanize.Count(parked, "parked event"), b.Awaited, awaited)
+		case len(a.deps.Machine.Barriers(waiting.EmitterRef)) >= maxBarriers:
+			why = fmt.Sprintf("emitter %s still waits for the backlogs from before %d earlier changes, which is the limit; let them drain",
+				b.Emitter, maxBarriers)
+		default:
+			continue
+		}
+
+		if b.Awaited != b.Emitter {
+			why += fmt.Sprintf("; if %s does not replace %s, add it in a change of its own", b.Emitter, b.Awaited)
+		}
+		return newProblem(http.StatusConflict, apitype.KindConflict, "channel not changed", why).notCommitted()
+	}
+	return nil
+}
+
+// barrierWarnings names the emitters that will hold new events after a change.
+func (a channelAPI) barrierWarnings(want *spec.Channel) (out []string) {
+	for _, b := range a.deps.Machine.BarriersFor(want) {
+		out = append(out, fmt.Sprintf("to keep the order, emitter %s sends no new event until the present backlog of emitter %s has drained",
+			b.Emitter, b.Awaited))
+	}
+	return out
+}
+
+// skipWarnings names the emitters whose parked events can be overtaken once the channel no longer parks.
+func (a channelAPI) skipWarnings(have fsm.ChannelInfo, want *spec.Channel) (out []string) {
+	if want.Order == spec.OrderNone || have.Spec.OnKeyFailure != "park" || want.OnKeyFailure == "park" {
 		return nil
 	}
 
-	rekeys := changesKeys(&have.Spec, want)
-	stopsParking := have.Spec.OnKeyFailure == "park" && want.OnKeyFailure != "park"
-	addsEmitter := slices.ContainsFunc(want.Emitters, func(e spec.Emitter) bool {
-		_, exists := a.deps.Machine.EmitterNamed(have.Index, e.Name)
-		return !exists && !e.Draining
-	})
-
-	var out []string
 	for _, e := range want.Emitters {
 		old, _ := a.deps.Machine.EmitterNamed(have.Index, e.Name)
-		if old.Pending == 0 {
-			continue
-		}
-		waiting := humanize.Count(old.Pending, "waiting event")
-
-		// A draining emitter gets no new events, but those from a total order may lack keys and overtake each other.
-		if rekeys && (!e.Draining || have.Spec.Order == spec.OrderTotal) {
-			out = append(out, fmt.Sprintf("emitter %s has %s; each keeps the key that it was accepted with, or none, so later events "+
-				"may overtake it; to keep the order, let the backlog drain before this change", e.Name, waiting))
-		}
-
-		if addsEmitter && e.Draining && !old.Spec.Draining {
-			out = append(out, fmt.Sprintf("emitter %s still has %s, which the events of a new emitter can overtake; "+
-				"if that one replaces it, let the backlog drain before this change to keep the order", e.Name, waiting))
-		}
-
-		if !stopsParking {
-			continue
-		}
 		if _, parked := a.deps.Machine.Parked(old.EmitterRef); parked > 0 {
 			out = append(out, fmt.Sprintf("emitter %s has %s, which on_key_failure: skip lets later events overtake; "+
 				"to keep the order, get what is parked delivered before this change", e.Name, humanize.Count(parked, "parked event")))
 		}
 	}
 	return out
-}
-
-// changesKeys reports whether want orders by keys that earlier events may not have. An event gets its key when it is accepted,
-// and needs none unless the channel has order: key.
-func changesKeys(have, want *spec.Channel) bool {
-	if want.Order != spec.OrderKey {
-		return false
-	}
-
-	// The pointers of key_from are relative to the elements that split selects.
-	sameFields := slices.Equal(have.KeyFrom, want.KeyFrom) && (len(want.KeyFrom) == 0 || have.Split == want.Split)
-	return have.Order != spec.OrderKey || !sameFields || inboundKey(have) != inboundKey(want)
-}
-
-func inboundKey(c *spec.Channel) spec.Selector {
-	if c.Inbound == nil {
-		return spec.Selector{}
-	}
-	return c.Inbound.Key
 }
 
 // wouldLose counts, by emitter, the pending events that a change to at-most-once gives up, because they have had an attempt.

@@ -315,7 +315,11 @@ func (v *view) withoutOwner(e *emitter) delay {
 func (v *view) notRead(e *emitter) delay {
 	seq := e.progress.oldest.seq
 	info, _ := v.deps.Machine.Emitter(e.ref)
+	barrier, held := v.barrierOf(e)
+
 	switch {
+	case held && seq > barrier.After:
+		return v.barrierDelay(e, barrier)
 	case v.deps.Machine.HeldForMove(e.ref, seq):
 		return delay{
 			detail: "a move task holds its oldest events",

@@ -112,6 +112,9 @@ func (v *view) emitterFindings(e *emitter, groups []*deadletter.Group) (all []ap
 	if e.ParkedKeys > 0 {
 		all = append(all, v.parkedFinding(e, groups))
 	}
+	if b, held := v.barrierOf(e); held {
+		all = append(all, v.barrierFinding(e, b))
+	}
 	if e.Ledger.Dead > 0 {
 		all = append(all, v.deadFinding(e, groups))
 	}

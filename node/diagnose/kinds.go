@@ -48,6 +48,7 @@ var (
 	credentialsRejected = declare("credentials-rejected", problemDelivery, "The emitter's credentials are being rejected, or cannot be loaded.")
 	filterMismatch      = declare("filter-mismatch", ownProblem, "The emitter's filter matches no events.")
 	keysParked          = declare("keys-parked", ownProblem, "Failed events are blocking later events with the same order key.")
+	awaitsBacklog       = declare("awaits-backlog", ownProblem, "New events are waiting for the backlog from before a change of the channel.")
 	sourceFailing       = declare("source-failing", problemSource, "The source has failed, and is not reading events.")
 	channelSilent       = declare("channel-silent", problemIngest, "The channel has received no events for longer than its silent_after.")
 	deadLetters         = declare("dead-letters", ownProblem, "Events could not be delivered, and have become dead letters.")

@@ -168,6 +168,7 @@ func (s *Service) explainPending(ctx context.Context, f found, em fsm.EmitterInf
 
 	id := pending.ID{Ref: em.EmitterRef, Seq: f.seq}
 	due, isDelayed := s.pending.DueOf(ctx, id)
+	barrier := s.barrierBefore(em, f.seq)
 	switch {
 	case isDelayed:
 		explainDelayed(em, id, due, d)
@@ -177,6 +178,9 @@ func (s *Service) explainPending(ctx context.Context, f found, em fsm.EmitterInf
 		d.Next = pending.ErrNoVerdicts.Error()
 	case run.Last > em.DecidedSeq:
 		d.Next = em.Owner + " has not applied the filter to its batch yet"
+	case barrier != nil:
+		d.Next = fmt.Sprintf("it waits until emitter %s has finished the events from before a change of the channel, to keep the order",
+			barrier.Awaited)
 	case em.Spec.Queue != nil:
 		s.explainQueued(em, r, d)
 	case em.Paused:
@@ -193,6 +197,16 @@ func (s *Service) explainPending(ctx context.Context, f found, em fsm.EmitterInf
 	default:
 		s.explainRetry(f, em, run, r, d)
 	}
+}
+
+// barrierBefore returns a barrier that holds an event, or nil.
+func (s *Service) barrierBefore(em fsm.EmitterInfo, seq uint64) *fsm.Barrier {
+	for _, b := range s.machine.Barriers(em.EmitterRef) {
+		if seq > b.After {
+			return &b
+		}
+	}
+	return nil
 }
 
 func explainDelayed(em fsm.EmitterInfo, id pending.ID, due int64, d *apitype.Delivery) {

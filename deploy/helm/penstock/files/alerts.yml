@@ -34,6 +34,7 @@ groups:
             {{- with $labels.channel }}{{ . }}{{ with or $labels.emitter $labels.source }}/{{ . }}{{ end }}: {{ end -}}
             {{- /* Begin of the sentences from node/diagnose/kinds.go. */ -}}
             {{- if eq $kind "action-without-outcome" }}An operator's action was started, but its outcome was not recorded.
+            {{- else if eq $kind "awaits-backlog" }}New events are waiting for the backlog from before a change of the channel.
             {{- else if eq $kind "backlog-filling" }}The emitter's backlog is over half of its limit.
             {{- else if eq $kind "backup-behind" }}Recent changes have not reached the backup bucket.
             {{- else if eq $kind "backup-failed" }}A backup has failed.
