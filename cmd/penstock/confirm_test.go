@@ -104,8 +104,9 @@ func TestAProducersIDNeverDiscardsTheRestOfItsBatch(t *testing.T) {
 	f := newFake(t, map[string]string{
 		"GET /v1/dlq/" + id:    `{"channel":"c","emitter":"a","events":3}`,
 		"POST /v1/dlq/discard": `{"results":[{}]}`,
+		"GET /v1/emitters/c/a": `{}`,
 		"GET /v1/events/" + id: `{"events":[{"id":"` + id + `","channel":"c","position":"9.0",
-			"deliveries":[{"emitter":"a","dead_letter_id":"` + id + `"}]}]}`,
+			"deliveries":[{"emitter":"a","state":"pending","stuck_events":3,"dead_letter_id":"` + id + `"}]}]}`,
 	})
 
 	_, _, errs := cli(t, f, "", "dlq", "discard", "c", id, "--reason", "r")

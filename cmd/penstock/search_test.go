@@ -48,6 +48,17 @@ func TestSearchWithoutAResultSaysWhereTheHistoryEnds(t *testing.T) {
 	require.Regexp(t, `^No event matches. Searched 5 events in 2 channels, back to 2026-01-02T00:00:00Z.* The history ends there`, errs)
 }
 
+func TestASearchForAFieldThatNoEventHasFailsAndNamesAnother(t *testing.T) {
+	const missing = `{"examined":2,"field":{"compared":2,"similar":["customer.email"]}}`
+
+	code, _, errs := cli(t, searchFake(t, missing, missing), "", "search", "email=x")
+	require.Equal(t, exitFailed, code)
+	require.Regexp(t, "no event has the field email.*did you mean customer.email", errs)
+
+	code, _, errs = cli(t, searchFake(t, missing, `{"examined":1,"field":{"compared":1,"present":true}}`), "", "search", "email=x")
+	require.Equal(t, exitNoMatch, code, errs)
+}
+
 func TestASearchTermIsAWordAFieldOrAnExpression(t *testing.T) {
 	for _, want := range []client.SearchOptions{
 		{Word: "4711"}, {Word: "ada@example.com"}, {Word: "YWJj=="}, {Word: "event.created"}, {Word: "https://x.example/?a=b"},

@@ -48,7 +48,7 @@ func TestAnUnknownEmitterIsAnErrorInsteadOfAnEmptyResult(t *testing.T) {
 func TestCommandsTakeTheProducersID(t *testing.T) {
 	event := `{"events":[{"id":"o1","channel":"c","position":"7.2","deliveries":[
 		{"emitter":"a","state":"dead","dead_letter_id":"at-a"},
-		{"emitter":"b","state":"pending","dead_letter_id":"at-b","next":"the emitter is paused"},
+		{"emitter":"b","state":"pending","dead_letter_id":"at-b","stuck_events":3,"next":"the emitter is paused"},
 		{"emitter":"later","state":"pending","delayed_id":"delayed-1-2-3"}]}]}`
 
 	for _, c := range []struct{ command, posts, says string }{
@@ -70,7 +70,7 @@ func TestCommandsTakeTheProducersID(t *testing.T) {
 			"GET /v1/events/o1":             event,
 			"GET /v1/events/" + letterID(1): strings.Replace(event, "o1", letterID(1), 1),
 			"GET /v1/dlq/at-a":              `{}`,
-			"GET /v1/dlq/at-b":              `{"events":3}`,
+			"GET /v1/emitters/c/b":          `{}`,
 		})
 		_, _, errs := cli(t, f, "", strings.Fields(c.command)...)
 
