@@ -33,6 +33,7 @@ func selectorQuery(s apitype.Selector) url.Values {
 		"emitter":     s.Emitter,
 		"state":       s.State,
 		"type":        s.Type,
+		"key":         s.Key,
 		"error":       s.Error,
 		"fingerprint": s.Fingerprint,
 		"since":       s.Since,

@@ -43,6 +43,21 @@ func (p *push) releaseHeld(now time.Time) {
 	}
 }
 
+// resending counts the parked batches that releaseHeld has made due, and that have not failed again. The replicated state has
+// them as parked until they are delivered.
+func (p *push) resending() (n int) {
+	if p.releasedAt.IsZero() {
+		return 0
+	}
+
+	for batch, state := range p.run.stuck {
+		if state == stuckParked && batch.pushed.heldAfter == nil && !batch.lastFailed.After(p.releasedAt) {
+			n++
+		}
+	}
+	return n
+}
+
 // giveUpRejected turns rejected batches into dead letters, without another attempt, if the spec no longer parks them. An
 // exhausted batch is not held under such a spec, so it is given up after its next failure, like any batch without retries left.
 func (p *push) giveUpRejected(now time.Time) {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -60,10 +59,7 @@ func (h *failingHook) post(id, key string) {
 
 // letter returns the bad event, whether it is dead or parked.
 func (h *failingHook) letter() apitype.DeadLetter {
-	all := slices.Concat(
-		ask[apitype.DeadLetterPage](h.nodes[0], "GET /v1/dlq", "").DeadLetters,
-		ask[apitype.DeadLetterPage](h.nodes[0], "GET /v1/dlq?state=parked", "").DeadLetters,
-	)
+	all := ask[apitype.DeadLetterPage](h.nodes[0], "GET /v1/dlq", "").DeadLetters
 	require.Len(h.t, all, 1)
 	return all[0]
 }
@@ -151,9 +147,9 @@ func TestAnExhaustedEventGetsOneAttemptForEachResendAndNoneForAPause(t *testing.
 }
 
 func TestExhaustedAndRejectedEventsAreToldApart(t *testing.T) {
-	commands := map[string]string{"none": "penstock dlq replay c/hook --wait", "key": "penstock emitter retry c/hook"}
+	selection := map[int]string{503: "transient", 422: "422"}
 
-	for order, command := range commands {
+	for _, order := range []string{"none", "key"} {
 		for status, word := range map[int]string{503: "exhausted", 422: "rejected"} {
 			t.Run(order+"/"+word, func(t *testing.T) {
 				withFailingHook(t, 1, order, threeAttempts, status, func(t *testing.T, h *failingHook) {
@@ -165,7 +161,7 @@ func TestExhaustedAndRejectedEventsAreToldApart(t *testing.T) {
 
 					// No other finding calls the destination down, because nothing probes it any more.
 					require.Contains(t, strings.ToLower(h.finding().Consequence), word)
-					require.Equal(t, command, h.finding().Command)
+					require.Equal(t, "penstock dlq replay c/hook --error "+selection[status]+" --wait", h.finding().Command)
 
 					explained := h.explain("bad")
 					require.Contains(t, explained.Next, word)

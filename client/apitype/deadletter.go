@@ -11,7 +11,7 @@ type DeadLetter struct {
 	Status         int      `json:"status,omitempty"` // 0 if the last attempt got no response
 	Attempts       uint32   `json:"attempts"`
 	Reason         string   `json:"reason"`
-	DeadLetteredAt string   `json:"dead_lettered_at,omitempty"`
+	DeadLetteredAt string   `json:"dead_lettered_at,omitempty"` // for a batch, its first failure
 	Owner          string   `json:"owner"`
 	Epoch          uint64   `json:"epoch"`
 	BatchID        string   `json:"compaction_id,omitempty"`
@@ -21,6 +21,10 @@ type DeadLetter struct {
 	Exhausted      bool     `json:"exhausted,omitempty"` // it was not rejected, but has had its last automatic attempt, so only an operator resends it
 	InReplay       bool     `json:"in_replay"`
 	Events         int      `json:"events,omitempty"` // the size of a parked or retrying batch
+
+	// Selected is set if a type or key selects only some of a batch's Events. Position and the event's fields then describe the
+	// first of those.
+	Selected int `json:"selected,omitempty"`
 
 	Fingerprint string `json:"fingerprint,omitempty"` // as in Group
 
@@ -67,7 +71,7 @@ type DeadLetterPage struct {
 type ActionRequest struct {
 	IDs    []string `json:"ids"`
 	Reason string   `json:"reason,omitempty"`  // required for a discard, except in a dry run
-	Force  bool     `json:"force,omitempty"`   // replay: poison too
+	Force  bool     `json:"force,omitempty"`   // replay: also events that are still invalid
 	DryRun bool     `json:"dry_run,omitempty"` // only say what would be done
 
 	// IgnoreFilter makes a replay include events that the receiving emitter would filter out. It requires the consumer
@@ -94,4 +98,9 @@ type ActionStatus struct {
 	// that batch.
 	Events int    `json:"events,omitempty"`
 	Batch  string `json:"batch,omitempty"`
+
+	// Lanes has opaque labels for the order keys that the id's replay must not overtake. A node keeps the order only within one
+	// request, so after an id was not delivered, leave the ids that share a label with it out of later requests. Only the dry run
+	// of a replay sets it. If it is absent there, the keys are unknown, and the id may share one with any other.
+	Lanes []string `json:"lanes,omitzero"`
 }

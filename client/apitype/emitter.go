@@ -39,6 +39,8 @@ type Emitter struct {
 	Backlog *Usage `json:"backlog,omitempty"`
 	// ParkedKeys counts the batches that Ledger.Parked is in.
 	ParkedKeys uint64 `json:"parked_keys"`
+	// ResendingKeys counts those of ParkedKeys that a retry of the emitter has made due, and that have not failed again.
+	ResendingKeys uint64 `json:"resending_keys,omitempty"`
 
 	// Only the owner knows these.
 	LastSuccess time.Time `json:"last_success,omitzero"`

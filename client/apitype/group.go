@@ -2,25 +2,26 @@ package apitype
 
 import "time"
 
-// Selector chooses dead letters for a list, an export, a replay or a discard. Omitted fields match all.
+// Selector chooses failed events for a list, an export, a replay or a discard. Omitted fields match all.
 type Selector struct {
 	Channel string `json:"channel,omitempty"`
 	Emitter string `json:"emitter,omitempty"`
-	// State is dead, poison, parked or retrying. Without it, the selector matches dead and poison.
+	// State is dead, poison, parked or retrying. Without it, the selector matches all but retrying, although a discard
+	// leaves the parked events.
 	State string `json:"state,omitempty"`
 	Type  string `json:"type,omitempty"`  // of the event, or a prefix such as order.*
 	Error string `json:"error,omitempty"` // a status (404), a range (4xx) or a class (transient)
-	Key   string `json:"key,omitempty"`   // the order key of the event
+	Key   string `json:"key,omitempty"`   // the order key of the event; requires the consumer role
 
 	// Fingerprint selects the dead letters of the Group with this fingerprint.
 	Fingerprint string `json:"fingerprint,omitempty"`
-	// Since and Until limit the time of the failure, both inclusive: a time in RFC 3339, or an age such as 2h.
+	// Since and Until limit the time of the failure, both inclusive: a time in RFC 3339, or an age such as 2h. For a parked or
+	// retrying event, that is its first failure.
 	Since string `json:"since,omitempty"`
 	Until string `json:"until,omitempty"`
 }
 
-// Groups has the selected dead letters by cause, the largest group first. Without a state in the selector, it has the
-// parked events too. The counts add up to those of the ledger.
+// Groups has the selected events by cause, the largest group first. The counts add up to those of the ledger.
 type Groups struct {
 	Groups []Group `json:"groups"`
 	Events uint64  `json:"events"`
@@ -73,6 +74,9 @@ type Discarded struct {
 	Selected  uint64 `json:"selected"`
 	Discarded uint64 `json:"discarded"`
 	InReplay  uint64 `json:"in_replay"` // these stay
+
+	// LeftParked counts the parked events that match a selector without a state. They stay, and are not part of Selected.
+	LeftParked uint64 `json:"left_parked,omitempty"`
 
 	// Remaining counts the events that exceeded the size or time limit of one request. Repeat the request with Until, until
 	// none remain.

@@ -57,15 +57,15 @@ func (a *app) askToContinue() bool {
 	return answer == "y" || answer == "yes"
 }
 
-// confirmCounts is confirm for an action on events. counts holds their number by CHANNEL/EMITTER.
-func (a *app) confirmCounts(ctx context.Context, c *client.Client, verb string, counts map[string]uint64) error {
+// confirmCounts is confirm for an action on events. counts holds their number by CHANNEL/EMITTER. Each note gets a line after them.
+func (a *app) confirmCounts(ctx context.Context, c *client.Client, verb string, counts map[string]uint64, notes ...string) error {
 	var total uint64
 	var details []string
 	for _, emitter := range slices.Sorted(maps.Keys(counts)) {
 		total += counts[emitter]
 		details = append(details, emitter+": "+humanize.Count(counts[emitter], "event"))
 	}
-	return a.confirm(ctx, c, verb+" "+humanize.Count(total, "event"), details...)
+	return a.confirm(ctx, c, verb+" "+humanize.Count(total, "event"), append(details, notes...)...)
 }
 
 // describeCluster returns "cluster NAME". It falls back to the addresses, because a token may be allowed to make a change

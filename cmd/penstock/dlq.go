@@ -23,6 +23,8 @@ const (
 	// maxShownGroups limits the number of groups in the default output.
 	maxShownGroups = 20
 
+	keyUsage = "only events with this order key; requires the consumer role"
+
 	scanPollInterval = 200 * time.Millisecond
 )
 
@@ -65,6 +67,7 @@ func addSelector(c *cobra.Command, s *apitype.Selector) {
 	f := c.Flags()
 	f.StringVar(&s.State, "state", "", "only events in this state: dead, poison, parked or retrying")
 	f.StringVar(&s.Type, "type", "", "only events of this type, or with a prefix such as order.*")
+	f.StringVar(&s.Key, "event-key", "", keyUsage)
 	f.StringVar(&s.Error, "error", "", "only failures with this status (404), range (4xx) or class (transient)")
 	f.StringVar(&s.Fingerprint, "fingerprint", "", `only this cause, as "penstock dlq" prints it`)
 	f.StringVar(&s.Since, "since", "", "only failures after this time (RFC 3339), or within this duration (2h, 3d)")
@@ -88,7 +91,6 @@ func selectedEmitters(ctx context.Context, c *client.Client, s apitype.Selector)
 	}
 
 	names, err := emittersWhere(ctx, c, s.Channel, func(e apitype.LedgerRow) bool {
-		// Without a state, parked events are counted too, so that the node can warn about them.
 		counts := map[string]uint64{
 			"":            e.Dead + e.Poison + e.Parked,
 			"dead":        e.Dead,
@@ -117,7 +119,7 @@ func checkSelector(ctx context.Context, c *client.Client, s apitype.Selector) er
 	return err
 }
 
-// retryWhileScanning retries a read while the node is still reading the types of the dead letters, for at most retryTimeout.
+// retryWhileScanning retries a read while the node is still reading the types or keys of the failed events, for at most retryTimeout.
 func retryWhileScanning[T any](ctx context.Context, read func() (T, error)) (T, error) {
 	for deadline := time.Now().Add(retryTimeout); ; {
 		out, err := read()
@@ -196,18 +198,14 @@ func (p *page) group(g apitype.Group, s apitype.Selector) {
 	switch {
 	case g.Selector == nil:
 		p.paragraph("  ", "There are too many causes to show, so select these with --error or --type. This lists the events of all causes:")
-	case isStuck(g.State):
-		p.paragraph("  ", "This resends all of the emitter's retrying and parked events:")
+	case g.State == stateRetrying:
+		p.paragraph("  ", "These events are retried automatically. This lists them:")
 	}
 	p.line(cyan, "    "+nextCommand(g, s))
 }
 
 // nextCommand returns the command to suggest for a group, which is usually one that sends its events again.
 func nextCommand(g apitype.Group, s apitype.Selector) string {
-	if g.Selector != nil && isStuck(g.State) {
-		return "penstock emitter retry " + g.Channel + "/" + g.Emitter
-	}
-
 	var flags strings.Builder
 	add := func(name, value string) {
 		if value != "" {
@@ -217,16 +215,16 @@ func nextCommand(g apitype.Group, s apitype.Selector) string {
 
 	flags.WriteString(" " + g.Channel + "/" + g.Emitter)
 	add("type", g.Type)
+	add("event-key", s.Key)
 	add("fingerprint", g.Fingerprint)
 	add("since", s.Since)
 	add("until", s.Until)
 
-	switch {
-	case g.Selector == nil:
-		// This group collects the rarest causes, which have nothing in common to select them by.
-		return "penstock dlq list" + flags.String() + " --state " + g.State
-	case g.State == statePoison:
-		flags.WriteString(" --state poison --force")
+	add("state", g.State)
+
+	// The group of the rarest causes has nothing in common to select them by.
+	if g.Selector == nil || g.State == stateRetrying {
+		return "penstock dlq list" + flags.String()
 	}
 	return "penstock dlq replay" + flags.String() + " --wait"
 }

@@ -28,8 +28,12 @@ type actionByID struct {
 	// successStatuses do not make the command fail.
 	successStatuses []string
 
-	// stopStatuses prevent further requests, because a node preserves the order of a key only within one request.
+	// stopStatuses keep the later ids of the same order key out of further requests, because a node preserves the order only
+	// within one request.
 	stopStatuses []string
+
+	// dryRun is the result of plan, once it has run.
+	dryRun actionResults
 }
 
 var (
@@ -100,30 +104,27 @@ func (r *actionResults) planned() (selected, others int) {
 	return selected, others
 }
 
+// plan makes a dry run before the action.
+func (action actionByID) plan(ctx context.Context, c *client.Client, ids []string, r apitype.ActionRequest, bar *progress) (plan actionResults, err error) {
+	r.DryRun = true
+	err = action.run(ctx, c, ids, r, &plan, bar)
+	if isProblem(err, apitype.KindBadRequest) {
+		// The action itself reports a mistake, unless the node is only too old for this dry run.
+		return actionResults{}, nil
+	}
+	return plan, err
+}
+
 // confirmBatches announces an action that takes more events than the operator has named. It asks only a person, because the
 // ids in a script are its confirmation.
-func (a *app) confirmBatches(ctx context.Context, c *client.Client, action actionByID, ids []string, r apitype.ActionRequest) error {
-	if r.DryRun {
-		return nil
-	}
-
-	var plan actionResults
-	r.DryRun = true
-	err := action.run(ctx, c, ids, r, &plan, a.progress())
-	if isProblem(err, apitype.KindBadRequest) {
-		return nil // The action itself reports a mistake, unless the node is only too old for this dry run.
-	}
-	if err != nil {
-		return err
-	}
-
-	selected, others := plan.planned()
+func (a *app) confirmBatches(ctx context.Context, c *client.Client, action actionByID) error {
+	selected, others := action.dryRun.planned()
 	if others <= 0 {
 		return nil
 	}
 
 	total := action.verb + " " + humanize.Count(selected+others, "event")
-	parts := humanize.Number(selected) + " selected, and " + humanize.Number(others) + " more in their batches"
+	parts := withBatchesText(uint64(selected), uint64(others))
 	if !a.canAsk() {
 		a.announce(ctx, c, total, parts)
 		return nil
@@ -131,13 +132,22 @@ func (a *app) confirmBatches(ctx context.Context, c *client.Client, action actio
 	return a.confirm(ctx, c, total, parts)
 }
 
+func withBatchesText(selected, others uint64) string {
+	return humanize.Number(selected) + " selected, and " + humanize.Number(others) + " more in their batches"
+}
+
 // runActionByID applies the action to the ids and prints the results. It fails if any id failed, and uses exitUnknown if any
 // outcome is unknown.
 func (a *app) runActionByID(ctx context.Context, action actionByID, ids []string, r apitype.ActionRequest) error {
 	var all actionResults
-	failed := a.withClient(func(c *client.Client) error {
-		if err := a.confirmBatches(ctx, c, action, ids, r); err != nil {
-			return err
+	failed := a.withClient(func(c *client.Client) (err error) {
+		if !r.DryRun {
+			if action.dryRun, err = action.plan(ctx, c, ids, r, a.progress()); err != nil {
+				return err
+			}
+			if err := a.confirmBatches(ctx, c, action); err != nil {
+				return err
+			}
 		}
 		return action.run(ctx, c, ids, r, &all, a.progress())
 	})
@@ -170,9 +180,18 @@ func (a *app) runActionByID(ctx context.Context, action actionByID, ids []string
 func (action actionByID) run(ctx context.Context, c *client.Client, ids []string, r apitype.ActionRequest, all *actionResults, bar *progress) error {
 	defer bar.end()
 
-	for r.IDs = range slices.Chunk(ids, idsPerRequest) {
-		if !r.DryRun && all.count(action.stopStatuses...) > 0 {
-			all.add(notSent(r.IDs))
+	blocked := newBlockedLanes(action.dryRun)
+	for group := range slices.Chunk(ids, idsPerRequest) {
+		r.IDs = nil
+		for _, id := range group {
+			if blocked.stops(id) {
+				blocked.add(id)
+				all.add(notSent(id))
+			} else {
+				r.IDs = append(r.IDs, id)
+			}
+		}
+		if len(r.IDs) == 0 {
 			continue
 		}
 
@@ -184,19 +203,54 @@ func (action actionByID) run(ctx context.Context, c *client.Client, ids []string
 			return err
 		}
 		all.add(part)
+
+		for _, result := range part.Results {
+			if !r.DryRun && slices.Contains(action.stopStatuses, result.Status) {
+				blocked.add(result.ID)
+			}
+		}
 	}
 	return nil
 }
 
-func notSent(ids []string) apitype.ActionResult {
+func notSent(id string) apitype.ActionResult {
 	return apitype.ActionResult{
-		Counts: map[string]int{"not_sent": len(ids)},
-		Results: mapSlice(ids, func(id string) apitype.ActionStatus {
-			return apitype.ActionStatus{
-				ID:     id,
-				Status: "not_sent",
-				Detail: "an earlier id was not delivered and may have the same key",
-			}
-		}),
+		Counts:  map[string]int{"not_sent": 1},
+		Results: []apitype.ActionStatus{{ID: id, Status: "not_sent", Detail: "an earlier id that may have the same key or batch was not delivered"}},
 	}
+}
+
+// blockedLanes remembers the order keys and batches of the ids that were not delivered.
+type blockedLanes struct {
+	lanesOf map[string][]string // by id; nil if they are unknown
+	blocked map[string]bool
+	unknown bool // an undelivered id may have any key
+}
+
+func newBlockedLanes(plan actionResults) *blockedLanes {
+	b := &blockedLanes{lanesOf: map[string][]string{}, blocked: map[string]bool{}}
+	for _, s := range plan.Results {
+		// A batch is sent whole, so each request with one of its ids would make another attempt at it.
+		if s.Lanes != nil && s.Batch != "" {
+			s.Lanes = slices.Concat(s.Lanes, []string{s.Batch})
+		}
+		b.lanesOf[s.ID] = s.Lanes
+	}
+	return b
+}
+
+func (b *blockedLanes) add(id string) {
+	b.unknown = b.unknown || b.lanesOf[id] == nil
+	for _, lane := range b.lanesOf[id] {
+		b.blocked[lane] = true
+	}
+}
+
+// stops reports whether the id might overtake one that was not delivered.
+func (b *blockedLanes) stops(id string) bool {
+	lanes := b.lanesOf[id]
+	if lanes == nil {
+		return b.unknown || len(b.blocked) > 0
+	}
+	return slices.ContainsFunc(lanes, func(lane string) bool { return b.unknown || b.blocked[lane] })
 }

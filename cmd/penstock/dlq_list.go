@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -21,8 +20,8 @@ func (a *app) dlqListCommand() *cobra.Command {
 		Use:   "list [CHANNEL[/EMITTER]]",
 		Short: "List dead, poison and parked events",
 		Args:  args(cobra.MaximumNArgs(1)),
-		Long: `List the selected events. For each emitter, the oldest comes first. Without --state, the parked events follow the
-dead letters; with --output json they are in the field parked. Output to a file or a pipe is never truncated.`,
+		Long: `List the selected events. For each emitter, the oldest comes first. A parked batch takes one line.
+Output to a file or a pipe is never truncated.`,
 		RunE: func(cmd *cobra.Command, list []string) error {
 			if f.Limit < 0 {
 				return usageError{fmt.Errorf("--limit %d: must not be negative; 0 means no limit", f.Limit)}
@@ -38,7 +37,7 @@ dead letters; with --output json they are in the field parked. Output to a file 
 	}
 
 	addSelector(c, &f.Selector)
-	c.Flags().IntVarP(&f.Limit, "limit", "n", 0, "list at most this many dead letters, and as many parked events; 0 means no limit")
+	c.Flags().IntVarP(&f.Limit, "limit", "n", 0, "list at most this many lines; 0 means no limit")
 	return a.withStaleFlag(c)
 }
 
@@ -48,17 +47,6 @@ func (a *app) listLetters(ctx context.Context, c *client.Client, f client.DeadLe
 		return err
 	}
 	out := map[string]any{"dead_letters": letters}
-
-	if f.State == "" {
-		f.State = stateParked
-		parked, more, err := firstLetters(ctx, c, f)
-		if err != nil {
-			return err
-		}
-		out["parked"] = parked
-		letters = slices.Concat(letters, parked)
-		truncated = truncated || more
-	}
 
 	if truncated {
 		out["truncated"] = true
@@ -97,7 +85,10 @@ func letterTable(w io.Writer, letters []apitype.DeadLetter) {
 }
 
 func letterState(d apitype.DeadLetter) string {
-	if d.Events > 1 {
+	switch {
+	case d.Selected > 0:
+		return fmt.Sprintf("%s (%d of %d events)", d.State, d.Selected, d.Events)
+	case d.Events > 1:
 		return fmt.Sprintf("%s (%d events)", d.State, d.Events)
 	}
 	return d.State
@@ -163,7 +154,13 @@ func (d anyLetter) describe(p *page) {
 	p.field("reason", failureText(d.Class, d.Status, d.Reason))
 	p.field("cause", d.Cause)
 	p.field("fingerprint", d.Fingerprint)
-	p.field("attempts", fmt.Sprintf("%d, and %s", d.Attempts, humanize.Count(d.Redeliveries, "failed replay")))
+
+	// The attempts of a parked event include its replays.
+	attempts := fmt.Sprint(d.Attempts)
+	if d.Redeliveries > 0 {
+		attempts += ", and " + humanize.Count(d.Redeliveries, "failed replay")
+	}
+	p.field("attempts", attempts)
 
 	subject := "it"
 	if d.Events > 1 {

@@ -19,7 +19,7 @@ func (a *app) emitterMoveCommand() *cobra.Command {
 
 	c := a.singleEmitterCommand("move", "Move a queue's waiting events back to their source queues, or to another queue",
 		`Move each waiting event back to the queue that it came from, or to the queue given by --to. Leased and delayed
-events stay, as do events that arrive later. The move runs as a job, which you can follow with "job show".`+sendAgainHelp,
+events stay, as do events that arrive later. The move runs as a job, which you can follow with "job show".`,
 		func(ctx context.Context, c *client.Client, channel, name string) (err error) {
 			req.To, err = queueName(ctx, c, req.To)
 			if err != nil {

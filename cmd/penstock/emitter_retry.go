@@ -44,10 +44,10 @@ type retryReport struct {
 func (a *app) emitterRetryCommand() *cobra.Command {
 	var reason string
 	var wait time.Duration
-	c := a.singleEmitterCommand("retry", "Retry an emitter's retrying and parked events now",
+	c := a.singleEmitterCommand("retry", "Retry everything that an emitter is waiting to send",
 		`Retry now instead of waiting for the backoff, after you have fixed the destination. The command watches the emitter and
 reports the result. It exits with 1 if deliveries still fail, and with 4 if no attempt has finished in time.
-It also resends parked events that were rejected or have exhausted their retries, so it asks first if any are parked.`+sendAgainHelp,
+It also resends every parked event, even if it was rejected, so it asks first if there are any. To choose among them, use "dlq replay".`,
 		func(ctx context.Context, c *client.Client, channel, name string) error {
 			r, err := a.retry(ctx, c, channel, name, reason, wait)
 			if err != nil {
@@ -129,12 +129,21 @@ func (r *retryReport) updateResult(before apitype.Emitter, now apitype.EmitterDe
 	// Even a working destination fails occasionally, so it is enough that the backlog has shrunk by more events than
 	// are waiting for a retry.
 	draining := before.Ledger.Pending > now.Ledger.Pending+uint64(now.Retrying)
-	unblocked := now.ParkedKeys == 0 && now.State != apitype.EmitterDown
-	recovered = r.Delivered > 0 && unblocked && (now.Retrying == 0 || draining)
+
+	// The same goes for parked keys, if more were freed than have failed again. Retrying includes those that await their turn.
+	failedKeys := now.ParkedKeys - now.ResendingKeys + max(uint64(now.Retrying), now.ResendingKeys) - now.ResendingKeys
+	freedKeys := before.ParkedKeys - min(before.ParkedKeys, now.ResendingKeys+failedKeys)
+	unparking := freedKeys > failedKeys
+
+	working := r.Delivered > 0 && now.State != apitype.EmitterDown
+	recovered = working && now.ParkedKeys == 0 && (now.Retrying == 0 || draining || unparking)
+
+	// The emitter's rate may spread the parked events over more time than the command watches.
+	underWay := working && now.ResendingKeys > 0 && unparking
 
 	failedAgain := now.LastFailure != nil && (before.LastFailure == nil || now.LastFailure.At != before.LastFailure.At)
 	switch {
-	case !recovered && failedAgain:
+	case !recovered && !underWay && failedAgain:
 		r.Result = retryFails
 	case r.Delivered > 0:
 		r.Result = retryDelivers

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/client/apitype"
 )
 
 func TestEmitterListAndShowNameTheCause(t *testing.T) {
@@ -75,6 +77,31 @@ func TestEmitterRetryTellsWhatCameOfIt(t *testing.T) {
 		code, out, errs := cli(t, retrying(t, c.after), "", "emitter", "retry", "orders/crm", "--wait", c.wait)
 		require.Equal(t, c.code, code, errs)
 		require.Contains(t, out, c.says)
+	}
+}
+
+func TestARetryOfManyParkedKeysSucceedsDespiteOneFailure(t *testing.T) {
+	before := apitype.Emitter{ParkedKeys: 400, Ledger: apitype.LedgerRow{Pending: 400}}
+
+	for name, c := range map[string]struct {
+		parked, resending, delivered, pending uint64
+		retrying                              int
+		want                                  string
+	}{
+		"under way":                  {parked: 213, resending: 213, retrying: 214, delivered: 186, pending: 214, want: retryDelivers},
+		"done, behind a new backlog": {retrying: 1, delivered: 399, pending: 900, want: retryDelivers},
+		"most are rejected again":    {parked: 390, resending: 200, retrying: 200, delivered: 10, pending: 390, want: retryFails},
+		"some stay parked":           {parked: 3, delivered: 397, pending: 3, want: retryFails},
+	} {
+		var r retryReport
+		r.updateResult(before, apitype.EmitterDetail{Emitter: apitype.Emitter{
+			ParkedKeys:    c.parked,
+			ResendingKeys: c.resending,
+			Retrying:      c.retrying,
+			LastFailure:   &apitype.Failure{At: "later"},
+			Ledger:        apitype.LedgerRow{Delivered: c.delivered, Pending: c.pending},
+		}})
+		require.Equal(t, c.want, r.Result, name)
 	}
 }
 

@@ -29,9 +29,9 @@ func (a *app) dlqExportCommand() *cobra.Command {
 	var file string
 	c := &cobra.Command{
 		Use:   "export [CHANNEL[/EMITTER]]",
-		Short: "Export dead letters with their payloads",
+		Short: "Export failed events with their payloads",
 		Args:  args(cobra.MaximumNArgs(1)),
-		Long: `Export dead letters as JSON lines, including their payloads. Each dead letter appears once.
+		Long: `Export dead, poison and parked events as JSON lines, including their payloads. Each event has one line.
 Any node can export those of the whole cluster. If a node with dead letters is down, the command prints what
 the nodes in --addr have, names what is missing, and fails. With --file, a failed export leaves no file.`,
 		RunE: func(cmd *cobra.Command, list []string) error {
@@ -49,7 +49,7 @@ the nodes in --addr have, names what is missing, and fails. With --file, a faile
 	}
 
 	addSelector(c, &f.Selector)
-	c.Flag("state").Usage = "only events in this state: dead, poison or parked; without it, parked events are left out"
+	c.Flag("state").Usage = "only events in this state: dead, poison or parked"
 	c.Flags().StringVar(&file, "file", "", "write to this new file (mode 0600), which is named FILE.part until it is complete")
 	return c
 }

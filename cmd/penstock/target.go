@@ -103,7 +103,7 @@ func flagError(cmd *cobra.Command, err error) error {
 // rejectEmptySelectors keeps an unset variable in a script, as in --until "$CUTOFF", from selecting all events or any
 // cluster.
 func rejectEmptySelectors(cmd *cobra.Command) error {
-	for _, name := range []string{"state", "type", "error", "fingerprint", "since", "until", "from", "to", "rate", "expect-match", "expect-cluster"} {
+	for _, name := range []string{"state", "type", "event-key", "error", "fingerprint", "since", "until", "from", "to", "rate", "expect-match", "expect-cluster"} {
 		if flag := cmd.Flag(name); flag != nil && flag.Changed && flag.Value.String() == "" {
 			return usageError{fmt.Errorf("--%s is empty; give it a value, or leave it out", name)}
 		}

@@ -130,7 +130,14 @@ func (a deadLetterAPI) resolve(r *http.Request, action audit.Action, ids []strin
 	}
 	for _, st := range result.Statuses {
 		batch := result.Batches[st.ID]
-		status := apitype.ActionStatus{ID: st.ID, Status: string(st.State), Detail: st.Detail, Events: batch.Events, Batch: batch.FirstID}
+		status := apitype.ActionStatus{
+			ID:     st.ID,
+			Status: string(st.State),
+			Detail: st.Detail,
+			Events: batch.Events,
+			Batch:  batch.FirstID,
+			Lanes:  result.Lanes[st.ID],
+		}
 		if batch.Events > 0 && status.Detail == "" {
 			status.Detail = "a batch of " + humanize.Count(batch.Events, "event")
 		}

@@ -135,3 +135,22 @@ func TestADiscardThatFailsHalfwayReportsItsProgress(t *testing.T) {
 	require.EqualValues(t, 500, out.Discarded)
 	require.EqualValues(t, 100, out.Remaining)
 }
+
+func TestSelectingByOrderKeyRequiresTheConsumerRole(t *testing.T) {
+	s, tokens, _ := guarded(t)
+	const body = `{"channel":"orders","emitter":"e","key":"ann","dry_run":true`
+
+	for _, c := range []struct{ role, method, path, body string }{
+		{"viewer", "GET", "/v1/dlq?channel=orders&key=ann", ""},
+		{"viewer", "GET", "/v1/dlq/groups?key=ann", ""},
+		{"operator", "POST", "/v1/dlq/discard/selected", body + `}`},
+		{"operator", "POST", "/v1/jobs", body + `,"kind":"dead_letters"}`},
+		{"operator", "POST", "/v1/jobs", body + `,"kind":"delivered","since":"1h"}`},
+	} {
+		denied := s.call(c.method, c.path, c.body, "Authorization: Bearer "+tokens[c.role])
+		require.Equal(t, 403, denied.code, c.path)
+		require.Contains(t, denied.body, "key requires the consumer role")
+
+		require.NotEqual(t, 403, s.call(c.method, c.path, c.body, "Authorization: Bearer "+tokens["all"]).code, c.path)
+	}
+}

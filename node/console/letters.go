@@ -34,6 +34,7 @@ func (v *visit) selector() apitype.Selector {
 		Emitter:     v.Param("emitter"),
 		State:       v.Param("state"),
 		Type:        v.Param("type"),
+		Key:         v.Param("key"),
 		Error:       v.Param("error"),
 		Fingerprint: v.Param("fingerprint"),
 		Since:       v.Param("since"),
@@ -43,7 +44,7 @@ func (v *visit) selector() apitype.Selector {
 
 func selectorPairs(s apitype.Selector) []string {
 	return []string{
-		"channel", s.Channel, "emitter", s.Emitter, "state", s.State, "type", s.Type,
+		"channel", s.Channel, "emitter", s.Emitter, "state", s.State, "type", s.Type, "key", s.Key,
 		"error", s.Error, "fingerprint", s.Fingerprint, "since", s.Since, "until", s.Until,
 	}
 }
@@ -54,7 +55,11 @@ func dlqCommand(verb string, s apitype.Selector, more ...string) string {
 		args = append(args, strings.TrimSuffix(s.Channel+"/"+s.Emitter, "/"))
 	}
 	for pair := range slices.Chunk(selectorPairs(s), 2) {
-		if pair[0] != "channel" && pair[0] != "emitter" {
+		switch pair[0] {
+		case "channel", "emitter":
+		case "key":
+			args = append(args, "--event-key", pair[1])
+		default:
 			args = append(args, "--"+pair[0], pair[1])
 		}
 	}
@@ -90,10 +95,9 @@ func (g groupRow) Message() string {
 // chosenGroup is the selected group with its actions. The group of the rarest causes has none, because it has no selector.
 type chosenGroup struct {
 	groupRow
-	Sends                       uint64 // the events that a replay sends
-	Letters                     apitype.DeadLetterPage
-	Replay, Try, Discard, Retry action
-	Export                      action
+	Sends                        uint64 // the events that a replay sends
+	Letters                      apitype.DeadLetterPage
+	Replay, Try, Discard, Export action
 }
 
 // Others counts the events that a replay sends only because they share a batch with those of the group.
@@ -191,15 +195,12 @@ func (v *visit) choose(g groupRow) (*chosenGroup, error) {
 		c.Try.Label += " event or batch"
 	}
 
-	isStuck := g.State == "parked" || g.State == "retrying"
-	if !isStuck && denied == "" {
+	if g.State != "retrying" && denied == "" {
 		c.Sends = v.replaySize(s, g.Events)
 	}
 
 	// A replay that sends nothing may still close poison as filtered.
 	c.Replay = action{Label: "Replay " + humanize.Number(c.Sends), URL: address("replay", max(c.Sends, 1)), Denied: denied, Command: replayCommand(s, "")}
-	c.Retry = v.retryAction(g.Channel, g.Emitter, g.State == "parked")
-	c.Retry.Class = "primary"
 	c.Discard = action{
 		Label:   "Discard…",
 		Class:   "dead",
@@ -217,9 +218,8 @@ func (v *visit) choose(g groupRow) (*chosenGroup, error) {
 		Command: dlqCommand("export", s),
 	}
 
-	// A stuck batch is listed under its first event, but the actions reach all of its events.
-	if isStuck && uint64(len(c.Letters.DeadLetters)) < g.Events {
-		c.Discard.Help = "Each batch is discarded whole, including its good events and those of other types. " + c.Discard.Help
+	if slices.ContainsFunc(c.Letters.DeadLetters, func(d apitype.DeadLetter) bool { return d.Events > 1 }) {
+		c.Discard.Help = "Each batch is discarded whole, including its good events. " + c.Discard.Help
 	}
 	return c, nil
 }

@@ -1,7 +1,6 @@
 package console
 
 import (
-	"slices"
 
 	"penstock/client/apitype"
 )
@@ -75,15 +74,15 @@ type finding struct {
 
 func (v *visit) findings(all []apitype.Finding) (out []finding) {
 	for _, f := range all {
-		hasParked := slices.ContainsFunc(all, func(other apitype.Finding) bool {
-			return other.Kind == "keys-parked" && other.Channel == f.Channel && other.Emitter == f.Emitter
-		})
-		out = append(out, v.finding(f, hasParked))
+		out = append(out, v.finding(f))
 	}
 	return out
 }
 
-func (v *visit) finding(f apitype.Finding, hasParked bool) finding {
+// failedStates has the state of the failed events that a kind of finding is about.
+var failedStates = map[string]string{"dead-letters": "dead", "poison": "poison", "keys-parked": "parked"}
+
+func (v *visit) finding(f apitype.Finding) finding {
 	out := finding{Finding: f}
 	if f.Event != nil {
 		out.EventURL = eventPage(f.Channel, f.Event.Position)
@@ -93,16 +92,12 @@ func (v *visit) finding(f apitype.Finding, hasParked bool) finding {
 		return choice{Label: label, URL: link("dead-letters", "channel", f.Channel, "emitter", f.Emitter, "state", state)}
 	}
 	mayOperate := v.Caller.Has("operator", f.Channel)
-	switch {
-	case f.Kind == "dead-letters" && !mayOperate:
-		out.Open = letters("Inspect", "dead")
-		out.Command = "" // It is the replay.
-	case f.Kind == "dead-letters":
-		out.Open = letters("Inspect and replay", "dead")
-	case f.Kind == "poison":
-		out.Open = letters("Inspect", "poison")
-	case f.Kind == "keys-parked":
-		out.Open = letters("Inspect", "parked")
+	switch state := failedStates[f.Kind]; {
+	case state != "" && !mayOperate:
+		out.Open = letters("Inspect", state)
+		out.Command = "" // It may be a replay.
+	case state != "":
+		out.Open = letters("Inspect and replay", state)
 	case f.Emitter != "" && v.name != "emitter":
 		out.Open = choice{Label: "Open emitter", URL: emitterPage(f.Channel, f.Emitter)}
 	case f.Source != "":
@@ -113,7 +108,7 @@ func (v *visit) finding(f apitype.Finding, hasParked bool) finding {
 		out.Open = choice{Label: "Open cluster", URL: "cluster"}
 	}
 
-	for _, a := range []action{v.retryAction(f.Channel, f.Emitter, hasParked), v.emitterAction("resume", f.Channel, f.Emitter)} {
+	for _, a := range []action{v.emitterAction("retry", f.Channel, f.Emitter), v.emitterAction("resume", f.Channel, f.Emitter)} {
 		if a.Command != f.Command {
 			continue
 		}

@@ -251,11 +251,12 @@ func (v *view) delayOf(e *emitter, t trend) delay {
 			remedy: "A higher concurrency would not help. Give the destination more workers, or make it faster.",
 		}
 	case v.failuresPersist(e):
+		orRetry, retryCommand := skipWait(e)
 		return delay{
 			detail:  "its oldest events keep failing",
 			cause:   v.failures(e),
-			remedy:  "Fix the destination." + v.next(e, "attempt") + " To skip the wait, retry the emitter.",
-			command: "penstock emitter retry " + e.String(),
+			remedy:  "Fix the destination." + v.next(e, "attempt") + orRetry,
+			command: retryCommand,
 		}
 	case interval > 0 && (s.AwaitsRate || t.leaving*interval.Seconds() >= 0.8*float64(e.declared.Batch.Events)):
 		return delay{
@@ -358,7 +359,7 @@ func (v *view) hasBlockedKey(e *emitter) bool {
 func (v *view) blockedKey(e *emitter) delay {
 	d := delay{
 		detail: "a failing event blocks later ones",
-		remedy: "Fix the destination and retry the emitter.",
+		remedy: "Fix the destination, and the event will be retried automatically.",
 	}
 	if stuck, ok := v.deps.Machine.StuckAt(e.ref, e.progress.oldest.seq); ok {
 		offer := " Or discard the event"

@@ -62,7 +62,7 @@ func secondNewestLetter(groups []*deadletter.Group) (time.Time, bool) {
 	stamps := []int64{0, 0}
 	for _, g := range groups {
 		if g.Newest.State == fsm.StateDead {
-			stamps = append(stamps, g.Previous, deadletter.FailedAt(&g.Newest))
+			stamps = append(stamps, g.Previous, g.Newest.FailedAt())
 		}
 	}
 

@@ -143,6 +143,7 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 
 	// Penstock keeps retrying by itself, so nobody is needed until events are late or lost.
 	critical := v.isLate(e)
+	orRetry, retryCommand := skipWait(e)
 
 	switch {
 	case e.State == apitype.EmitterBlocked:
@@ -159,8 +160,8 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 		if !e.Since.IsZero() {
 			f.Title = e.String() + " has been down for " + humanize.Duration(v.now.Sub(e.Since))
 		}
-		f.Remedy = "Fix the destination." + v.next(e, "probe") + " To skip the wait, retry the emitter."
-		f.Command = "penstock emitter retry " + e.String()
+		f.Remedy = "Fix the destination." + v.next(e, "probe") + orRetry
+		f.Command = cmp.Or(retryCommand, f.Command)
 	case e.State == apitype.EmitterFailing && v.lacksCredentials(e):
 		k = credentialsRejected
 		f.Title = "The destination of " + e.String() + " rejects its credentials"
@@ -168,8 +169,8 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 			f.Title = e.String() + " cannot use its credentials"
 		}
 		f.Cause = lastFailure(e)
-		f.Remedy = v.credentialsRemedy(e) + " Then retry the emitter."
-		f.Command = "penstock emitter retry " + e.String()
+		f.Remedy = v.credentialsRemedy(e) + v.next(e, "attempt") + orRetry
+		f.Command = cmp.Or(retryCommand, f.Command)
 	case e.State == apitype.EmitterBehind && v.isLate(e):
 		return v.behindFinding(e), true
 	case e.State == apitype.EmitterFailing && e.loses() && e.LastFailure != nil:
@@ -198,8 +199,8 @@ func (v *view) stateFinding(e *emitter) (f apitype.Finding, ok bool) {
 		k = emitterFailing
 		f.Title = e.String() + " has " + retrying(e) + " to retry"
 		f.Cause = v.failures(e)
-		f.Remedy = "Fix the destination." + v.next(e, "attempt") + " To skip the wait, retry the emitter."
-		f.Command = "penstock emitter retry " + e.String()
+		f.Remedy = "Fix the destination." + v.next(e, "attempt") + orRetry
+		f.Command = cmp.Or(retryCommand, f.Command)
 	case e.State == apitype.EmitterPaused && e.Ledger.Pending > 0:
 		k = emitterPaused
 		critical = false // an operator has chosen to let the events wait
@@ -410,8 +411,6 @@ func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c
 	return c
 }
 
-func selector(e *emitter) string { return " " + e.String() }
-
 // notResent says which of the events wait for an operator, in sentences with a leading space. It returns "" if none does.
 func (c causes) notResent() (text string) {
 	if c.rejectedEvents > 0 {
@@ -443,14 +442,18 @@ func (v *view) parkedFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 		Cause:       c.text,
 		Event:       c.example,
 		Consequence: "Later events of " + verb(e.ParkedKeys, "this key", "these keys") + " are not sent. " + v.waiting(e),
-		Remedy:      "Fix the destination and retry the emitter, or discard " + v.parkedEvents(e) + ".",
-		Command:     "penstock emitter retry " + e.String(),
+		Remedy:      "Fix the destination and replay the events, or discard " + v.parkedEvents(e) + ".",
 	}
+	if v.resendsParked(e) {
+		return whileResending(e, f)
+	}
+
 	f.Consequence += c.notResent()
 	if c.inSpec {
-		f.Remedy = "Fix the emitter's spec and retry the emitter, or discard " + v.parkedEvents(e) + "."
+		f.Remedy = "Fix the emitter's spec, or discard " + v.parkedEvents(e) + "."
 	}
 	f.Remedy += redirectAdvice(c.status) + tooLargeAdvice(e.declared, c.status)
+	v.adviseReplay(&f, e, groups, fsm.StateParked)
 	return keysParked.of(severity(v.isLate(e)), f)
 }
 
@@ -465,7 +468,6 @@ func (v *view) deadFinding(e *emitter, groups []*deadletter.Group) apitype.Findi
 		Event:       c.example,
 		Consequence: humanize.Count(n, "event") + verb(n, " is", " are") + " kept, but not delivered.",
 		Remedy:      "Fix the cause and replay them, or discard them.",
-		Command:     "penstock dlq replay" + selector(e) + " --wait",
 	}
 
 	if ongoing && c.rejected {
@@ -477,6 +479,7 @@ func (v *view) deadFinding(e *emitter, groups []*deadletter.Group) apitype.Findi
 	}
 	f.Consequence += c.notResent()
 	f.Remedy += redirectAdvice(c.status) + tooLargeAdvice(e.declared, c.status)
+	v.adviseReplay(&f, e, groups, fsm.StateDead)
 
 	// Scheduled replays may still deliver the dead letters that the destination has not rejected.
 	neverReplayed := c.rejected || e.declared.DeadLetter.MaxRetries == 0
@@ -494,8 +497,8 @@ func (v *view) poisonFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 		Since:       c.first,
 		Event:       c.example,
 		Consequence: "Poison events are kept, but are not retried automatically.",
-		Remedy:      "Fix the producer or the spec. Then replay the events with force, or discard them.",
-		Command:     "penstock dlq" + selector(e),
+		Remedy:      "Fix the producer or the spec. Then replay the events, or discard them.",
+		Command:     "penstock dlq " + e.String(),
 	}
 	if e.loses() {
 		f.Remedy = "Fix the producer or the spec. An at-most-once channel can't replay, so export the events and send them again " +

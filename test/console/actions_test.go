@@ -34,7 +34,7 @@ func (s *story) controlJob(*testing.T) {
 
 func (s *story) deadLetters(t *testing.T) {
 	b := s.b
-	b.open(s.home)
+	b.open(s.home + "emitter?channel=orders&name=billing")
 	b.click("#findings", "Inspect and replay")
 	b.shows("15 dead letters, 2 causes", "Replay 12")
 	b.offers("penstock dlq replay orders/billing")
@@ -140,11 +140,11 @@ func (s *story) emitter(t *testing.T) {
 	b.open(s.home + "audit?action=channel.put&target=github")
 	b.shows("a reason from the browser", "ada")
 
-	b.open(s.home)
+	b.open(s.home + "dead-letters?state=parked")
 	s.shippingRejects.Store(false)
-	b.press("#findings", "Retry now…")
-	b.click("details[open] form", "Resend the parked events")
-	b.shows("payments / shipping is retrying now")
+	b.shows("The later events of these keys follow")
+	b.click("#group", "Replay")
+	b.comesToShow("The replay is done")
 	s.awaitEmitter(t, "payments", "shipping", func(e apitype.Emitter) bool { return e.Ledger.Delivered == 4 })
 	b.open(s.home + "dead-letters?state=poison")
 	b.click("#group", "Replay 2")

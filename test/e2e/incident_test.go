@@ -61,14 +61,12 @@ func TestTheFirstCommandNamesTheCauseAndItsAdviceFixesIt(t *testing.T) {
 	down := g.follow(`leads/crm has been down.*\n.*connection refused`)
 	g.run(1, "", "status", "--check")
 	g.run(1, "", "emitter", "test", "leads/crm")
-	_, warnings := g.run(0, "", "dlq", "replay", "keyed", "--wait", "--yes")
-	require.Regexp(t, `leaves out 12 parked events.*penstock emitter retry keyed/billing\n$`, warnings)
+	g.run(1, "", "dlq", "replay", "keyed", "--wait", "--yes")
 
 	fixed.Store(true)
 	crm.listen()
 	g.run(0, "", append(rejected, "--yes")...)
-	out, _ := g.run(0, "", append(parked, "--wait=50s", "--yes")...)
-	require.Contains(t, out, "keyed/billing is delivering again")
+	g.run(0, "", append(parked, "--yes")...)
 	g.run(0, "", append(down, "--wait=50s")...)
 	for _, name := range []string{"leads", "orders", "keyed"} {
 		require.EqualValues(t, 36, waitDelivered(t, g.client(), name).Emitters[0].Delivered, name)

@@ -98,7 +98,8 @@ parameters:
   query only_failed: {description: List only failed attempts in recent_attempts.}
   query force: {description: Allow a change that leaves no spare voter.}
   query order: {description: Which comes first. The default is oldest.}
-  query state: {description: "Without it: dead and poison."}
+  query state: {description: "Without it: dead, poison and parked."}
+  query key: {description: "The order key. It requires the consumer role."}
   query type: &type {description: "One type of event, or a prefix such as order.*.", pattern: '^[^*]+(\.\*)?$', maxLength: 512}
   query error: &error {description: "A status (404), a range (4xx) or a class.", pattern: '^([1-5](xx|[0-9]{2})|transient|rate-limited|permanent|auth|poison)$'}
   query fingerprint: &fingerprint {description: The cause of a group., pattern: '^[0-9a-f]{8}$'}
@@ -489,7 +490,7 @@ refine:
   JobRequest.kind: {enum: [dead_letters, delivered]}
   JobRequest.channel: *channel
   JobRequest.emitter: *emitter
-  JobRequest.state: {enum: [dead, poison], description: "Without it: dead, and with force poison too."}
+  JobRequest.state: {enum: [dead, poison, parked], description: "Without it: all three."}
   JobRequest.type: *type
   JobRequest.error: *error
   JobRequest.fingerprint: *fingerprint

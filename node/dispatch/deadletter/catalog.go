@@ -2,7 +2,7 @@ package deadletter
 
 import (
 	"context"
-	"errors"
+	"hash/maphash"
 	"strings"
 	"sync"
 	"time"
@@ -18,18 +18,20 @@ import (
 	"penstock/node/storage/logread"
 )
 
-// Catalog knows the two things about dead letters that the replicated state lacks: the types of their events, which are
+// Catalog knows the things about failed events that the replicated state lacks: their types and order keys, which are
 // in the log, and examples of the destinations' responses, which are in their owners' volumes.
 //
-// It reads them on demand, and caches them, so a selection by type that runs out of time gets further when it is repeated.
+// It reads them on demand, and caches them, so a selection by type or key that runs out of time gets further when it is repeated.
 // A Catalog is safe for concurrent use.
 type Catalog struct {
 	deps     CatalogDeps
 	wanted   chan fsm.FailedDelivery // letters whose response is wanted as an example
 	examples *lru.Cache[exampleKey, example]
-	fetched  loop.Signal // fires when wanted has been emptied
+	fetched  loop.Signal  // fires when wanted has been emptied
+	seed     maphash.Seed // of hashKey
 
 	mu    sync.Mutex
+	keys  map[blockKey]keyBlock        // filled only by selections with a key
 	types map[blockKey]block           // under 100 bytes for each open dead letter
 	names []string                     // names[0] is "", for a type that is unread, too long or one too many
 	index map[uint64]map[string]uint16 // by channel, so that one with many types does not crowd out the others
@@ -48,13 +50,17 @@ type CatalogDeps struct {
 
 // block holds the types of consecutive events, because a map entry for each event would dominate the time of a count. A
 // value is an index into names.
-type block [16]uint16
+type block [blockEvents]uint16
+
+// keyBlock holds the hashes of the order keys of consecutive events.
+type keyBlock [blockEvents]uint64
+
+const blockEvents = 16
 
 type blockKey struct{ channelIndex, number uint64 }
 
-func placeOf(d *fsm.FailedDelivery) (blockKey, uint64) {
-	size := uint64(len(block{}))
-	return blockKey{d.ChannelIndex, d.Seq / size}, d.Seq % size
+func placeOf(channelIndex, seq uint64) (blockKey, uint64) {
+	return blockKey{channelIndex, seq / blockEvents}, seq % blockEvents
 }
 
 type exampleKey struct {
@@ -83,7 +89,8 @@ const (
 
 // NewCatalog returns an empty Catalog.
 func NewCatalog(deps CatalogDeps) *Catalog {
-	c := &Catalog{deps: deps, wanted: make(chan fsm.FailedDelivery, maxExampled)}
+	c := &Catalog{deps: deps, wanted: make(chan fsm.FailedDelivery, maxExampled), seed: maphash.MakeSeed()}
+	c.keys = map[blockKey]keyBlock{}
 	c.examples, _ = lru.New[exampleKey, example](maxExamples) // fails only for a size below 1
 	c.types = map[blockKey]block{}
 	c.names = []string{""}
@@ -91,23 +98,22 @@ func NewCatalog(deps CatalogDeps) *Catalog {
 	return c
 }
 
-// known returns the cached type of d's event, or "".
-func (c *Catalog) known(d *fsm.FailedDelivery) string {
+// known returns the cached type of an event, or "", and the hash of its key, or 0.
+func (c *Catalog) known(channelIndex, seq uint64) (eventType string, key uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	key, at := placeOf(d)
-	i := c.types[key][at]
-	return c.names[i]
+	place, at := placeOf(channelIndex, seq)
+	return c.names[c.types[place][at]], c.keys[place][at]
 }
 
-// remember caches the type of d's event, unless it exceeds a limit.
-func (c *Catalog) remember(d *fsm.FailedDelivery, eventType string) {
+// rememberType caches the type of an event, unless it exceeds a limit.
+func (c *Catalog) rememberType(channelIndex, seq uint64, eventType string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.index[d.ChannelIndex] == nil {
-		c.index[d.ChannelIndex] = map[string]uint16{}
+	if c.index[channelIndex] == nil {
+		c.index[channelIndex] = map[string]uint16{}
 	}
-	index := c.index[d.ChannelIndex]
+	index := c.index[channelIndex]
 
 	i, ok := index[eventType]
 	fits := len(eventType) <= maxType && len(index) < maxTypes && len(c.names) < maxNames
@@ -119,80 +125,39 @@ func (c *Catalog) remember(d *fsm.FailedDelivery, eventType string) {
 		index[eventType] = i
 	}
 
-	key, at := placeOf(d)
-	b := c.types[key]
+	place, at := placeOf(channelIndex, seq)
+	b := c.types[place]
 	b[at] = i
-	c.types[key] = b
+	c.types[place] = b
+}
+
+// rememberKey caches the hash of an event's order key.
+func (c *Catalog) rememberKey(channelIndex, seq uint64, key string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	place, at := placeOf(channelIndex, seq)
+	b := c.keys[place]
+	b[at] = c.hashKey(key)
+	c.keys[place] = b
 }
 
 // forgetResolved bounds the memory. Once most remembered events are resolved, it forgets all, and they are read again.
 func (c *Catalog) forgetResolved() {
 	open := 0
 	for _, e := range c.deps.Machine.Emitters() {
-		parked, _ := c.deps.Machine.Parked(e.EmitterRef)
+		_, parked := c.deps.Machine.Parked(e.EmitterRef)
 		open += int(e.Dead + e.Poison + parked)
 	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if max(len(c.types), len(c.names)) > 2*open+maxTypes/2 {
+		c.keys = map[blockKey]keyBlock{}
 		c.types = map[blockKey]block{}
 		c.names = []string{""}
 		c.index = map[uint64]map[string]uint16{}
 	}
-}
-
-// typeReader finds types for one goroutine. It reads the log in the turns of each letter's channel.
-type typeReader struct {
-	*Catalog
-	ctx          context.Context
-	reader       *logread.Reader
-	channelIndex uint64
-}
-
-func (c *Catalog) newTypeReader(ctx context.Context) *typeReader {
-	c.forgetResolved()
-	return &typeReader{Catalog: c, ctx: ctx, reader: c.deps.Reader}
-}
-
-func (t *typeReader) close() { t.reader.EndTurn() }
-
-// typeOf returns the type of d's event. It is "" if the event is lost or deleted.
-func (t *typeReader) typeOf(d *fsm.FailedDelivery) (string, error) {
-	if eventType := t.known(d); eventType != "" {
-		return eventType, nil
-	}
-	eventType, err := t.read(d)
-	if err == nil {
-		t.remember(d, eventType)
-	}
-	return eventType, err
-}
-
-// read reads the type of a failed delivery's event from the log. It returns "" if the event is lost or gone.
-func (t *typeReader) read(d *fsm.FailedDelivery) (string, error) {
-	if err := cores.Step(t.ctx); err != nil {
-		return "", err
-	}
-
-	if d.ChannelIndex != t.channelIndex {
-		t.close()
-		t.reader = t.deps.Reader.InTurns(t.ctx, d.ChannelIndex)
-		t.channelIndex = d.ChannelIndex
-	}
-
-	// End the turn after each read, because the next one may have to wait for a core.
-	defer t.reader.EndTurn()
-	it, err := t.reader.At(d.ChannelIndex, d.Position)
-	if errors.As(err, new(*logread.LostError)) || errors.As(err, new(*logread.GoneError)) {
-		return "", nil
-	}
-	if err != nil {
-		return "", err
-	}
-
-	e, err := it.Request.Event(it.I)
-	return e.Type, err
 }
 
 func keyOf(d *fsm.FailedDelivery) exampleKey { return exampleKey{d.EmitterRef, d.Fingerprint, d.State} }

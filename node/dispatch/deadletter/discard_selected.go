@@ -22,8 +22,11 @@ const maxDiscarded = 20_000
 
 // DiscardPlan lists the dead letters of one emitter that a single request discards.
 type DiscardPlan struct {
-	// Counts has Selected and Until. Its Remaining counts the events that don't fit into this request.
-	Counts  apitype.Discarded
+	// Counts has Selected, LeftParked and Until. Its Remaining counts the events that don't fit into this request.
+	Counts apitype.Discarded
+	// Unselected counts the events that are not selected, but share a batch with one that is. A plan with any must not be applied.
+	Unselected uint64
+
 	emitter delivery.EmitterRef
 	letters []plannedLetter // ascending
 }
@@ -34,14 +37,21 @@ type plannedLetter struct{ seq, events uint64 }
 // machine moves all later letters for each one that it removes.
 func (c *Catalog) PlanDiscard(ctx context.Context, s Selector) (d DiscardPlan, err error) {
 	var until int64
-	err = c.Select(ctx, s, fsm.LetterCursor{}, func(l *fsm.FailedDelivery) bool {
+	err = c.Select(ctx, s, fsm.LetterCursor{}, func(l *Match) bool {
+		// Discarding a parked event sends the later events of its key, so the operator has to name that state.
+		if l.State == fsm.StateParked && s.State == "" {
+			d.Counts.LeftParked += l.Events()
+			return true
+		}
+
 		d.emitter = l.EmitterRef
-		until = max(until, FailedAt(l))
-		d.Counts.Selected += Events(l)
+		until = max(until, l.FailedAt())
+		d.Counts.Selected += l.Events()
+		d.Unselected += max(uint64(l.StuckEvents), l.Events()) - l.Events()
 		if l.Claimed {
 			d.Counts.InReplay++
 		} else {
-			d.letters = append(d.letters, plannedLetter{l.Seq, Events(l)})
+			d.letters = append(d.letters, plannedLetter{l.Seq, l.Events()})
 		}
 		return true
 	})

@@ -52,42 +52,42 @@ type Group struct {
 }
 
 // groupOf returns an empty group for the cause of d.
-func groupOf(d *fsm.FailedDelivery) *Group {
-	return &Group{Newest: *d, First: FailedAt(d), Causes: 1}
+func groupOf(d *Match) *Group {
+	return &Group{Newest: d.FailedDelivery, First: d.FailedAt(), Causes: 1}
 }
 
 // add counts a failed delivery.
-func (g *Group) add(d *fsm.FailedDelivery, now int64) {
-	at := FailedAt(d)
+func (g *Group) add(d *Match, now int64) {
+	at := d.FailedAt()
 	if g.Events > 0 {
-		g.Previous = max(g.Previous, min(at, FailedAt(&g.Newest)))
+		g.Previous = max(g.Previous, min(at, g.Newest.FailedAt()))
 	}
-	g.Events += Events(d)
+	g.Events += d.Events()
 	if d.Rejected {
-		g.Rejected += Events(d)
+		g.Rejected += d.Events()
 	}
 	if d.Exhausted {
-		g.Exhausted += Events(d)
+		g.Exhausted += d.Events()
 	}
 
 	g.First = min(g.First, at)
-	if at >= FailedAt(&g.Newest) {
-		g.Newest = *d
+	if at >= g.Newest.FailedAt() {
+		g.Newest = d.FailedDelivery
 	}
 	if step := max(0, now-at) / int64(time.Hour/hourSteps); step < hourSteps {
-		g.LastHour[hourSteps-1-step] += uint32(Events(d))
+		g.LastHour[hourSteps-1-step] += uint32(d.Events())
 	}
 }
 
 // merge adds the events of another group.
 func (g *Group) merge(other *Group) {
-	g.Previous = max(g.Previous, other.Previous, min(FailedAt(&other.Newest), FailedAt(&g.Newest)))
+	g.Previous = max(g.Previous, other.Previous, min(other.Newest.FailedAt(), g.Newest.FailedAt()))
 	g.Causes += other.Causes
 	g.Events += other.Events
 	g.Rejected += other.Rejected
 	g.Exhausted += other.Exhausted
 	g.First = min(g.First, other.First)
-	if FailedAt(&other.Newest) > FailedAt(&g.Newest) {
+	if other.Newest.FailedAt() > g.Newest.FailedAt() {
 		g.Newest = other.Newest
 	}
 	for i, n := range other.LastHour {
@@ -110,7 +110,7 @@ func newTally(only []delivery.Fingerprint) *tally {
 	return &tally{groups: map[delivery.Fingerprint]*Group{}, only: only, ungrouped: map[delivery.Fingerprint]uint64{}}
 }
 
-func (t *tally) add(d *fsm.FailedDelivery, now int64) {
+func (t *tally) add(d *Match, now int64) {
 	g := t.groups[d.Fingerprint]
 	switch {
 	case g != nil:
@@ -121,7 +121,7 @@ func (t *tally) add(d *fsm.FailedDelivery, now int64) {
 		if t.rest == nil {
 			t.rest = groupOf(d)
 		}
-		t.ungrouped[d.Fingerprint] += Events(d)
+		t.ungrouped[d.Fingerprint] += d.Events()
 		g = t.rest
 		g.Causes = len(t.ungrouped)
 	}
@@ -185,19 +185,11 @@ func largestFirst(a, b *Group) int {
 	return cmp.Or(cmp.Compare(b.Events, a.Events), cmp.Compare(x.ChannelIndex, y.ChannelIndex), cmp.Compare(x.EmitterIndex, y.EmitterIndex), cmp.Compare(x.Seq, y.Seq))
 }
 
-// Groups counts the selected letters by cause. Without a state in s, it counts the parked batches too. The counts are
-// always current, but examples are only included if they can be fetched quickly. ctx is as for Select.
+// Groups counts the selected events by cause. The counts are always current, but examples are only included if they can be
+// fetched quickly. ctx is as for Select.
 func (c *Catalog) Groups(ctx context.Context, s Selector, now time.Time) (out Groups, err error) {
-	states := []string{s.State}
-	if s.State == "" {
-		states = append(states, fsm.StateParked)
-	}
-	for _, s.State = range states {
-		groups, err := c.count(ctx, s, now.UnixNano(), nil)
-		if err != nil {
-			return Groups{}, fmt.Errorf("group dead letters: %w", err)
-		}
-		out.All = append(out.All, groups...)
+	if out.All, err = c.count(ctx, s, now.UnixNano(), nil); err != nil {
+		return Groups{}, fmt.Errorf("group dead letters: %w", err)
 	}
 
 	slices.SortFunc(out.All, largestFirst)
@@ -239,7 +231,7 @@ func (c *Catalog) count(ctx context.Context, s Selector, now int64, only []deliv
 		clear(byState)
 	}
 
-	err = c.Select(ctx, s, fsm.LetterCursor{}, func(d *fsm.FailedDelivery) bool {
+	err = c.Select(ctx, s, fsm.LetterCursor{}, func(d *Match) bool {
 		if d.EmitterRef != emitter {
 			endEmitter()
 			emitter = d.EmitterRef
@@ -298,7 +290,7 @@ func (g *Group) For(consumer bool, query Selector) apitype.Group {
 		Events:   g.Events,
 		Reason:   "other causes",
 		First:    cal.Time(g.First),
-		Last:     cal.Time(FailedAt(d)),
+		Last:     cal.Time(d.FailedAt()),
 		LastHour: g.LastHour[:],
 	}
 	if !g.Rest {
@@ -321,9 +313,10 @@ func (g *Group) selector(query Selector) *apitype.Selector {
 		Emitter:     d.Emitter,
 		State:       d.State,
 		Type:        query.Job.Type,
+		Key:         query.Key,
 		Error:       query.Job.Error,
 		Fingerprint: d.Fingerprint.String(),
-		Until:       query.Calendar.Cursor(FailedAt(d)),
+		Until:       query.Calendar.Cursor(d.FailedAt()),
 	}
 
 	// The query's own since may be an age, which moves on.

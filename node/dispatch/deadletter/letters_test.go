@@ -162,7 +162,7 @@ func TestTheOwnerGetsEachOptionOfAReplayAndNoOther(t *testing.T) {
 
 		require.Equal(t, ids, q.IDs)
 		require.Equal(t, a.Intent[:], q.Intent)
-		require.Equal(t, o.Force, q.Force)
+		require.True(t, q.Force, "an id is enough to select poison")
 		require.Equal(t, o.DryRun, q.DryRun)
 		require.Equal(t, o.IgnoreFilter, q.IgnoreFilter)
 	}

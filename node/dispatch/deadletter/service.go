@@ -20,6 +20,7 @@ import (
 	"penstock/node/audit"
 	"penstock/node/dispatch/pending"
 	"penstock/node/dispatch/routing"
+	"penstock/node/ingest/intake"
 	"penstock/node/storage/logread"
 )
 
@@ -77,7 +78,7 @@ func New(deps Deps) *Service {
 
 // ReplayOptions modify a replay.
 type ReplayOptions struct {
-	Force  bool // also replay poison
+	Force  bool // also replay events that are still invalid
 	DryRun bool // send nothing and leave no audit record
 	// IgnoreFilter sends also what the receiving emitter does not select. It needs MayIgnoreFilter, whose
 	// error for any channel rejects the whole replay.
@@ -102,6 +103,8 @@ type Result struct {
 	Statuses []emit.ReplayStatus
 	Counts   map[emit.ReplayState]int
 	Batches  map[string]Batch // by id, for those that the action doesn't take alone
+
+	Lanes map[string][]string // by id, in the dry run of a replay
 }
 
 // Replay asks the owners to replay the dead letters with these ids, under one audit intent. It looks the ids up
@@ -115,7 +118,13 @@ func (s *Service) Replay(ctx context.Context, action audit.Action, ids []string,
 	}
 
 	s.rejectPaused(groups, statuses)
+	if !o.Force {
+		s.rejectInvalid(ctx, groups, statuses)
+	}
 	res.Batches = s.replayBatches(ctx, ids)
+	if o.DryRun {
+		res.Lanes = s.lanesOf(ctx, ids)
+	}
 	if o.DryRun || len(groups) == 0 {
 		return s.replay(ctx, ids, groups, statuses, o, res)
 	}
@@ -154,7 +163,7 @@ func (s *Service) replay(ctx context.Context, ids []string, groups map[ownedBy][
 			Ref:          owner.place,
 			Intent:       res.Intent[:],
 			IDs:          g,
-			Force:        o.Force,
+			Force:        true, // an id is enough to select poison
 			DryRun:       o.DryRun,
 			IgnoreFilter: o.IgnoreFilter,
 			Within:       ownerTimeout(ctx),
@@ -233,6 +242,34 @@ func (s *Service) rejectPaused(groups map[ownedBy][]string, statuses map[string]
 		delete(groups, at)
 	}
 }
+
+// rejectInvalid removes the poison from groups that still violates its channel's spec, or can't be checked.
+func (s *Service) rejectInvalid(ctx context.Context, groups map[ownedBy][]string, statuses map[string]emit.ReplayStatus) {
+	var checker intake.Checker
+	isInvalid := func(id string) bool {
+		found := s.deps.Machine.FindLetter(id)
+		if !found.Open || found.Letter.State != fsm.StatePoison {
+			return false
+		}
+
+		e, err := LoadForReplay(ctx, s.deps.Reader, &checker, s.deps.Machine, &found.Letter)
+		switch {
+		case err != nil:
+			statuses[id] = emit.ReplayStatus{ID: id, State: emit.ReplayNotSent, Detail: emit.OneLine(err.Error())}
+		case e.StillInvalid:
+			statuses[id] = emit.ReplayStatus{ID: id, State: emit.ReplayForbidden, Detail: detailStillInvalid}
+		}
+		return err != nil || e.StillInvalid
+	}
+
+	for at, ids := range groups {
+		if groups[at] = slices.DeleteFunc(ids, isInvalid); len(groups[at]) == 0 {
+			delete(groups, at)
+		}
+	}
+}
+
+const detailStillInvalid = "it is still invalid; correct the channel's spec, or send it anyway with force (--force)"
 
 // fill orders and counts the statuses, and checks that every id has one.
 func (a *Result) fill(ids []string, statuses map[string]emit.ReplayStatus) error {
