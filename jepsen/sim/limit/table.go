@@ -169,7 +169,7 @@ var Table = []Limit{
 		Small:  []int64{1, 7},
 		Beyond: "a purge takes several commands",
 		Probe: Probe{
-			File:   "node/dispatch/pending/purge.go",
+			File:   "node/dispatch/pending/purgechoice.go",
 			Before: "chosen.next = d.Seq",
 			If:     "len(chosen.seqs)+len(batch.selected) >= cancelChunk",
 		},
