@@ -47,7 +47,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		}, []string{"channel", "emitter", "outcome"}),
 		expressions: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "penstock_emit_filter_errors_total",
-			Help: "Events for which the emitter's filter or transform failed, counted when the emitter reads them and makes them poison. A missing or null field is no failure of a filter.",
+			Help: "Events for which the emitter's filter or transform failed, counted when the emitter first reads them, and parks them or makes them poison. A missing or null field is no failure of a filter.",
 		}, labels),
 		latency: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "penstock_emit_delivery_seconds",
