@@ -21,6 +21,11 @@ type EmitterInfo struct {
 	GivesUp bool
 	Budget  Budget
 
+	// HoldsFailures means that an event holds its key if it fails in a filter, a transform or a sink. An event that was sent before
+	// HoldsFrom may have become poison instead, because the channel or the feature level didn't allow that yet.
+	HoldsFailures bool
+	HoldsFrom     int64
+
 	// Selections are in the order of the specs. Without any, the emitter gets every event.
 	Selections []Selection
 	// Passing means that the emitter did not exist for the whole run, so its ledger row counts only some events.
@@ -58,6 +63,7 @@ type Selection struct {
 	From, Until int64    // since the start of the run
 	Types       []string // nil: all
 	Tenants     []string // nil: no filter
+	Lenient     bool     // the filter doesn't fail for a garbled event
 	None        bool     // the emitter is draining, or does not exist yet
 	Transform   Transform
 }
@@ -77,7 +83,7 @@ func (s Selection) decide(t history.Trait) ways {
 		return filters
 	case s.Tenants == nil:
 		return sends
-	case t.Garbled:
+	case t.Garbled && !s.Lenient:
 		return poisons
 	case slices.Contains(s.Tenants, t.Tenant):
 		return sends
@@ -117,6 +123,9 @@ func (e EmitterInfo) first(v *fate) ways {
 		if v.trait.Garbled && w&sends != 0 && e.wasStrict() {
 			w |= poisons
 		}
+		if w&poisons != 0 && e.HoldsFailures {
+			w |= e.decideAgain(v)
+		}
 		return w
 	}
 
@@ -125,6 +134,18 @@ func (e EmitterInfo) first(v *fate) ways {
 		return poisons | filters
 	}
 	return poisons
+}
+
+// decideAgain returns what may happen to an event that has failed and holds its key. Each later selection may judge it, even
+// while the emitter drains.
+func (e EmitterInfo) decideAgain(v *fate) (w ways) {
+	for _, s := range e.Selections {
+		if v.sentAt <= s.Until {
+			s.None = false
+			w |= s.decide(v.trait)
+		}
+	}
+	return w
 }
 
 // everSelects reports whether the emitter has left out any events at some time.

@@ -75,9 +75,13 @@ func mayLose(in Input, f *facts, e EmitterInfo, event string) bool {
 	return attempted || mayHaveExpired || overlaps(faultSpans(in, e.Name), v.sentAt, math.MaxInt64)
 }
 
-// mayBePoison reports whether the event, the emitter's filter or the destination gave a reason for poison.
+// mayBePoison reports whether the event, the emitter's filter or the destination gave a reason for poison. On a channel that
+// parks, only an invalid event is one, or a failure from before parking began.
 func mayBePoison(f *facts, e EmitterInfo, event string) bool {
 	v := f.fateOf(e.Channel, event)
+	if v != nil && !v.trait.Invalid && e.HoldsFailures && v.sentAt > e.HoldsFrom {
+		return false
+	}
 	return (v != nil && e.first(v)&poisons != 0) || f.tries[e.Name+" "+event].poison
 }
 

@@ -49,8 +49,8 @@ func checkTransforms(in Input, f *facts) *Result {
 
 		if e.transforms() {
 			r.Numbers["events"] += int64(len(a.Events))
-			checkKeptBatch(r, in, f, e, a, kept)
 		}
+		checkKeptBatch(r, in, f, e, a, kept)
 	}
 
 	return r.compared(int(r.Numbers["events"]), true, "no emitter of the workload has a transform")

@@ -46,6 +46,7 @@ type emitter struct {
 type selection struct {
 	Types, Tenants []string
 	Draining       bool
+	Lenient        bool // the filter for Tenants works for garbled events too
 }
 
 const (
@@ -268,7 +269,9 @@ func (e emitter) spec() object {
 	if e.Types != nil {
 		s["types"] = e.Types
 	}
-	if e.Tenants != nil { // the condition comes first, so that the filter fails for every garbled event
+	if e.Tenants != nil && e.Lenient {
+		s["filter"] = fmt.Sprintf(`data.tenant in ["%s"]`, strings.Join(e.Tenants, `", "`))
+	} else if e.Tenants != nil { // the condition comes first, so that the filter fails for every garbled event
 		s["filter"] = fmt.Sprintf(`data.amount > 0 ? data.tenant in ["%s"] : false`, strings.Join(e.Tenants, `", "`))
 	}
 	return s
@@ -335,6 +338,8 @@ func (c channel) contract(p plan, e emitter) check.EmitterInfo {
 	}
 
 	info.GivesUp = !c.parks() && !info.AtMostOnce
+	info.HoldsFailures = c.holdsFailures()
+	info.FailsUnsent = c.holdsFailures() && c.Garbled
 	if !p.Tight && e.Kind != "file" && !e.Delays() && e.ExpireAfter == 0 && c.keepsUp(p, e) && c.isolates(p, e) {
 		info.Prompt = 5 * time.Second
 	}
@@ -359,6 +364,10 @@ func (c channel) keepsUp(p plan, e emitter) bool {
 
 // isolates applies the table "When failures delay other events" in docs/reference/retries.md.
 func (c channel) isolates(p plan, e emitter) bool {
+	// A garbled event can have any key.
+	if c.Garbled && c.holdsFailures() {
+		return false
+	}
 	if len(c.Troubles) == 0 {
 		return true
 	}

@@ -24,6 +24,7 @@ type diskFaults struct {
 	shortest    atomic.Int64 // the least time of an fsync
 	pausedUntil atomic.Int64 // in Unix nanoseconds
 	failing     atomic.Int32 // while above 0, every fsync fails
+	lettersFail atomic.Bool  // the volume for dead letters takes no new records
 	trap        atomic.Pointer[trap]
 }
 
@@ -54,6 +55,9 @@ func (p *process) beforeDisk(op errfs.Op) error {
 		t.spring()
 	}
 
+	if op.Kind == errfs.Write && h.lettersFail.Load() && strings.HasSuffix(op.Path, "/active.jsonl") {
+		return syscall.ENOSPC
+	}
 	if op.Kind == errfs.Sync && h.failing.Load() > 0 && p.life.Err() == nil {
 		if strings.HasSuffix(op.Path, ".seg") {
 			time.AfterFunc(time.Second, p.mustHaveEnded)

@@ -123,7 +123,9 @@ func (r *run) evidence() check.Input {
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(r.contracts)) {
-		in.Emitters = append(in.Emitters, *r.contracts[name])
+		e := *r.contracts[name]
+		e.HoldsFrom = max(e.HoldsFrom, r.parksFrom)
+		in.Emitters = append(in.Emitters, e)
 	}
 	if r.plan.Offsets {
 		in.Emitters = append(in.Emitters, check.EmitterInfo{Channel: workload.Offsets, Name: "offsets-hook", Kind: "webhook"})

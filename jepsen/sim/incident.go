@@ -113,6 +113,8 @@ func handleIncident(a *action) {
 
 // failAll sends the events, and waits until all of them have failed.
 func (in *incident) failAll() bool {
+	defer in.reserveVolumes()()
+
 	keys := 8
 	if in.channel.parks {
 		keys = incidentEvents

@@ -54,10 +54,14 @@ func (r *run) pinned() bool { return r.plan.beginsPinned() && !r.unpinned.Load()
 // remembersDiscards reports whether the cluster has certainly reached the level from which it remembers discarded events.
 func (a *action) remembersDiscards() bool {
 	const level = 2
+	return a.hasLevel(a.ctx, level)
+}
 
-	ctx, cancel := context.WithTimeout(a.ctx, time.Second)
+// hasLevel returns false if the leader doesn't respond.
+func (r *run) hasLevel(ctx context.Context, level uint64) bool {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	s, err := a.leaderStatus(ctx)
+	s, err := r.leaderStatus(ctx)
 	return err == nil && s.FeatureLevel >= level
 }
 

@@ -91,6 +91,7 @@ func (e emitter) from(t int64) check.Selection {
 		Until:     math.MaxInt64,
 		Types:     e.Types,
 		Tenants:   e.Tenants,
+		Lenient:   e.Lenient,
 		None:      e.Draining,
 		Transform: e.Transform,
 	}
@@ -212,11 +213,13 @@ func (a *action) putSpec(ctx context.Context, node *client.Client, channel strin
 
 // applySpec applies change to the channel's spec, and tells the checkers.
 func (a *action) applySpec(change func(c *channel, target int)) {
-	c, i := a.channel()
-	if c.Emitters[i].Draining {
-		return
+	if c, i := a.channel(); !c.Emitters[i].Draining {
+		a.applyEvenIfDraining(change)
 	}
+}
 
+func (a *action) applyEvenIfDraining(change func(c *channel, target int)) {
+	c, i := a.channel()
 	change(&c, i)
 	record := a.record(history.Spec)
 
@@ -259,6 +262,11 @@ func (a *action) noteSpec(c channel, change history.Action) {
 		if e.Kind == "webhook" && e.Batch == 1 && info.BatchEvents > 1 {
 			info.SplitsBatches = true
 			info.FailsUnsent = true
+		}
+
+		if c.holdsFailures() && !info.HoldsFailures {
+			info.HoldsFailures = true
+			info.HoldsFrom = change.To
 		}
 
 		info.BatchEvents = max(info.BatchEvents, e.Batch)

@@ -150,6 +150,7 @@ func drawPlan(seed uint64) plan {
 		p.drawHistoryCopy()
 		p.drawInterruptions()
 		p.drawUpgrade()
+		p.drawBeginParking()
 	}
 	p.drawRecoveries()
 	p.drawChanges()

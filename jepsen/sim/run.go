@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -65,6 +66,9 @@ type run struct {
 	observations  *history.Writer[history.Observation]
 	stopObserving func()
 	discards      []check.DiscardCount // owned by watchDiscards until stopObserving
+	parksFrom     int64                // owned by watchLevel until stopObserving
+
+	volumeTurn chan struct{} // see reserveVolumes
 
 	final  check.Final // owned by play
 	events struct {
@@ -87,9 +91,11 @@ func newRun(p plan, dir string) *run {
 		bucket:    newStore(),
 		upstreams: map[string]*upstream{},
 		operator:  newOperator(p),
+		parksFrom: math.MaxInt64,
 	}
 
 	r.events.reached = map[string]bool{}
+	r.volumeTurn = make(chan struct{}, 1)
 	r.logs = newLogs(r)
 	r.destinations = newDestinations(r)
 	r.backups = newBackups(r)
@@ -190,6 +196,7 @@ func (r *run) underLoad() {
 	// Keep the destinations failing a little longer, because the last healthy events must arrive in time despite that.
 	time.Sleep(6 * time.Second)
 	r.destinations.locked(func() { r.destinations.fixed = true })
+	r.correctSpecs()
 
 	// An attempt that is still running may be the last one of its event.
 	time.Sleep(2 * attemptTimeout)
@@ -323,6 +330,7 @@ func (r *run) observe() {
 		following.Go(func() { r.observer.Follow(ctx, c, r.plan.stretched(time.Second)) })
 	}
 	following.Go(func() { r.watchDiscards(ctx) })
+	following.Go(func() { r.watchLevel(ctx) })
 
 	r.stopObserving = func() {
 		cancel()
