@@ -316,7 +316,7 @@ func TestAMessageCanBeSentEarlyWhileItsQueueHasABacklog(t *testing.T) {
 
 func TestAReplayJobKeepsTheOrderOfEventsThatBecomeDueWhileItRuns(t *testing.T) {
 	withTrueTime(t, 1, func(t *testing.T, q queues) {
-		const ordered = inParts + `,"order":"total","retention":{"keep":"1h"}`
+		const ordered = inParts + `,"order":"total","on_key_failure":"skip","retention":{"keep":"1h"}`
 		w := newBodies(t)
 		broken := fmt.Sprintf(`{"name":"broken","kind":"webhook","transform":"data.missing","webhook":{"url":%q}}`, w.url)
 		q.declare(ordered, "", broken)
