@@ -48,7 +48,7 @@ func checkDiscardedStayAway(r *Result, in Input, f *facts, e EmitterInfo) {
 				continue
 			}
 			for _, p := range purges {
-				if v.ackedAt < p.From && hasTypeOf(p, v) && at > noticed(p) && !in.maySendDiscarded(a, p.To) {
+				if v.ackedAt < p.From && purgeSelects(p, event, v) && at > noticed(p) && !in.maySendDiscarded(a, p.To) {
 					r.fail("%s was purged at %v, and a job sent %s at %v", e.Name, round(p.To), event, round(at))
 				}
 			}

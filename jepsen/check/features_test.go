@@ -355,6 +355,15 @@ func TestACheckOfFeaturesFailsUnlessThereIsAReason(t *testing.T) {
 			in.again(1, second)
 			in.Attempts[0].Events = slices.Concat(in.Attempts[0].Events, in.Attempts[2].Events)
 		}, func(in *Input) { in.Attempts[len(in.Attempts)-1].Batch = "another" }},
+		"a batch that has lost an event, unless a purge has named that one": {"purges", "but without", func(in *Input) {
+			in.Actions = []history.Action{{Kind: history.Purge, Emitter: "hook", To: math.MaxInt64, Event: "another"}}
+			in.again(1, second)
+			in.Attempts[0].Events = slices.Concat(in.Attempts[0].Events, in.Attempts[2].Events)
+		}, func(in *Input) { in.Actions[0].Event = in.Attempts[2].Events[0] }},
+		"a batch that has gained an event": {"purges", "and added", func(in *Input) {
+			in.Actions = []history.Action{{Kind: history.Purge, Emitter: "hook", To: math.MaxInt64}}
+			in.again(1, second).Events = slices.Concat(in.Attempts[0].Events, in.Attempts[2].Events)
+		}, func(in *Input) { in.Attempts[len(in.Attempts)-1].Batch = "another" }},
 		"too many attempts at once": {"bounds", "its concurrency is 1", func(in *Input) {
 			in.hook().BatchEvents, in.hook().Concurrency = 1, 1
 			in.again(1, second).Until = 3 * second

@@ -28,8 +28,9 @@ func (in Input) purged(emitter string) (most int) {
 func purgeable(in Input, f *facts, e EmitterInfo, events []history.Seen) (n int) {
 	purges := in.purgesOf(e.Name)
 	for _, s := range events {
-		v := f.fateOf(e.Channel, s.Source+" "+s.ID)
-		selects := func(p history.Action) bool { return v == nil || (v.sentAt <= p.Counted && hasTypeOf(p, v)) }
+		event := s.Source + " " + s.ID
+		v := f.fateOf(e.Channel, event)
+		selects := func(p history.Action) bool { return v == nil || (v.sentAt <= p.Counted && purgeSelects(p, event, v)) }
 		if slices.ContainsFunc(purges, selects) {
 			n++
 		}
@@ -37,11 +38,22 @@ func purgeable(in Input, f *facts, e EmitterInfo, events []history.Seen) (n int)
 	return n
 }
 
-func hasTypeOf(purge history.Action, v *fate) bool {
-	return purge.Type == "" || purge.Type == v.trait.Type
+func purgeSelects(purge history.Action, event string, v *fate) bool {
+	switch {
+	case purge.Type != "":
+		return purge.Type == v.trait.Type
+	case purge.Key != "":
+		return purge.Key == v.trait.Key
+	}
+	return purge.Event == "" || purge.Event == event
 }
 
-// checkPurges verifies that purged events are not sent afterwards, and that a purge takes nothing out of a batch that was sent.
+// takesLetters reports whether a purge also discards dead letters.
+func takesLetters(purge history.Action) bool { return purge.Key != "" || purge.Event != "" }
+
+func hasSelection(purge history.Action) bool { return purge.Type != "" || takesLetters(purge) }
+
+// checkPurges verifies that purged events are not sent afterwards, and that a batch that was sent keeps its other events.
 // checkMissing verifies that it drops no other events.
 func checkPurges(in Input, f *facts) *Result {
 	r := newResult("purges")
@@ -62,7 +74,7 @@ func checkPurges(in Input, f *facts) *Result {
 	return r.compared(int(r.Numbers["purges"]), true, noActions)
 }
 
-// mayBeLetter reports whether an event may have become a dead letter, which a purge leaves alone.
+// mayBeLetter reports whether an event may have become a dead letter, which most purges leave alone.
 func mayBeLetter(f *facts, e EmitterInfo, event string) bool {
 	return mayGiveUp(f, e, event) || mayBePoison(f, e, event)
 }
@@ -73,7 +85,7 @@ func checkPurgedStayAway(r *Result, in Input, f *facts, e EmitterInfo, p history
 	from := calm(busy, calm(busy, p.To)+pauseGracePeriod)
 
 	// A selection is purged on the owner, once it has stopped.
-	if p.Type != "" && !overlaps(busy, p.From, p.To) {
+	if hasSelection(p) && !overlaps(busy, p.From, p.To) {
 		from = p.To
 	}
 
@@ -83,26 +95,46 @@ func checkPurgedStayAway(r *Result, in Input, f *facts, e EmitterInfo, p history
 		}
 		for _, event := range a.Events {
 			v := f.fateOf(e.Channel, event)
-			covered := v != nil && v.ok > 0 && v.ackedAt < p.From && hasTypeOf(p, v)
-			if covered && !mayBeLetter(f, e, event) {
+			covered := v != nil && v.ok > 0 && v.ackedAt < p.From && purgeSelects(p, event, v)
+			if covered && (takesLetters(p) || !mayBeLetter(f, e, event)) {
 				r.fail("%s was purged at %v, and sent %s at %v", e.Name, round(p.To), event, round(in.since(a.At)))
 			}
 		}
 	}
 }
 
+// checkBatchesStayWhole verifies that a batch never gains an event, and loses one only by a purge while it is parked.
 func checkBatchesStayWhole(r *Result, in Input, f *facts, e EmitterInfo) {
 	members := map[string][]string{} // by batch
 	split := splitEvents(in)
+	travelsAlone := func(event string) bool { return mayBeLetter(f, e, event) || split[e.Name+" "+event] }
+
 	for _, a := range in.Attempts {
 		if a.Emitter != e.Name || in.mayBeCopy(a) {
 			continue
 		}
-		for _, event := range members[a.Batch] {
-			if !slices.Contains(a.Events, event) && !mayBeLetter(f, e, event) && !split[e.Name+" "+event] {
-				r.fail("%s sent the batch %s again at %v, but without %s", e.Name, a.Batch, round(in.since(a.At)), event)
+
+		at := in.since(a.At)
+		before, sent := members[a.Batch]
+		for _, event := range before {
+			if !slices.Contains(a.Events, event) && !travelsAlone(event) && !mayHaveLeftParked(in, f, e, event, at) {
+				r.fail("%s sent the batch %s again at %v, but without %s", e.Name, a.Batch, round(at), event)
+			}
+		}
+		for _, event := range a.Events {
+			if sent && !slices.Contains(before, event) && !travelsAlone(event) {
+				r.fail("%s sent the batch %s again at %v, and added %s", e.Name, a.Batch, round(at), event)
 			}
 		}
 		members[a.Batch] = a.Events
 	}
+}
+
+// mayHaveLeftParked reports whether a purge may have taken the event out of a batch that was parked, or waited behind a stuck one.
+// A destination can't tell which batches those were, because it doesn't see every failure.
+func mayHaveLeftParked(in Input, f *facts, e EmitterInfo, event string, by int64) bool {
+	v := f.fateOf(e.Channel, event)
+	return (e.Ordered || e.Total) && slices.ContainsFunc(in.purgesOf(e.Name), func(p history.Action) bool {
+		return hasSelection(p) && p.From <= by && (v == nil || purgeSelects(p, event, v))
+	})
 }

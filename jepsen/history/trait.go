@@ -42,10 +42,12 @@ type Action struct {
 	Force  bool `json:"force,omitempty"`  // poison is replayed too, or in a range the invalid events
 	// Until is the earliest time at which a pause may have ended.
 	Until int64 `json:"until,omitempty"`
-	// A purge covers the events that were committed when it counted them, by Counted, and only those of Type if that is set.
-	// Kept means that it has left some of them.
+	// A purge covers the events that were committed when it counted them, by Counted, and only those of Type, with Key, or the
+	// one Event ("SOURCE ID"), if one of these is set. Kept means that it has left some of them.
 	Counted int64  `json:"counted,omitempty"`
 	Type    string `json:"type,omitempty"`
+	Key     string `json:"key,omitempty"`
+	Event   string `json:"event,omitempty"`
 	Kept    bool   `json:"kept,omitempty"`
 	// Letters has the positions of the dead letters that were open just before a job, or that a discard by id has dropped.
 	Letters []string `json:"letters,omitempty"`

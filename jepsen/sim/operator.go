@@ -27,6 +27,8 @@ var operatorActions = []kind{
 	{name: "pause", targets: anyEmitter, do: pause},
 	{name: "purge", targets: purgeable, do: purgeAll},
 	{name: "purge-type", targets: purgeable, do: purgeType},
+	{name: "purge-key", targets: purgeableByName, do: purgeKey},
+	{name: "purge-one", targets: purgeableByName, do: purgeOne},
 	{name: "replay", targets: replayable, do: replayByID, harmless: true},
 	{name: "discard", targets: replayable, do: discard, harmless: true},
 	{name: "discard-group", targets: replayable, do: discardGroup, harmless: true},

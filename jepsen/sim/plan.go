@@ -186,7 +186,7 @@ func (p plan) drawKinds(d dice, calm bool) (chosen []kind) {
 	favour(!calm, 1, "damage-only-copy") // few plans have a lone node
 	favour(!calm, 4, "power", "power")
 	favour(!calm, 8, "job-delivered")
-	favour(!calm, 4, "purge", "purge-type")
+	favour(!calm, 4, "purge", "purge-type", "purge-key", "purge-one")
 	favour(slices.ContainsFunc(p.Channels, channel.parks), 2, "discard", "replay")
 	favour(slices.ContainsFunc(p.Channels, func(c channel) bool { return c.Invalid }), 2, "replay", "replay")
 	favour(len(p.emitters(mixesGarbled)) > 0, 1, "transform", "transform")

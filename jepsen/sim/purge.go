@@ -1,9 +1,14 @@
 package main
 
 import (
+	"encoding/json"
+	"net/http"
+	"net/url"
+	"slices"
 	"time"
 
 	"penstock/client/apitype"
+	"penstock/jepsen/client"
 	"penstock/jepsen/history"
 )
 
@@ -13,13 +18,52 @@ func purgeable(p plan) []string {
 }
 
 func purgeAll(a *action) {
-	a.purge("")
+	a.purge(apitype.PendingSelector{}, "")
 	a.maybeReplayRange()
 }
 
 func purgeType(a *action) {
-	a.pauseAnd(func() { a.purge(pick(a.dice, types...)) })
+	a.pauseAnd(func() { a.purge(apitype.PendingSelector{Type: pick(a.dice, types...)}, "") })
 	a.maybeReplayRange()
+}
+
+// purgeableByName prefers the emitters that are likely to have parked events or dead letters.
+func purgeableByName(p plan) []string {
+	likely := p.emitters(func(c channel, _ emitter) bool { return !c.expires() && (c.Invalid || len(c.Troubles) > 0) })
+	return append(purgeable(p), slices.Repeat(likely, 3)...)
+}
+
+func purgeKey(a *action) {
+	a.pauseAnd(func() {
+		if e, ok := a.findUnfinished(); ok && e.Key != "" {
+			a.purge(apitype.PendingSelector{Key: e.Key}, "")
+		}
+	})
+	a.maybeReplayRange()
+}
+
+func purgeOne(a *action) {
+	a.pauseAnd(func() {
+		if e, ok := a.findUnfinished(); ok {
+			a.purge(apitype.PendingSelector{Position: e.Position}, e.Source+" "+e.ID)
+		}
+	})
+	a.maybeReplayRange()
+}
+
+// findUnfinished searches for an event that the target has not finished, and usually for a parked one first.
+func (a *action) findUnfinished() (apitype.FoundEvent, bool) {
+	c, _ := a.channel()
+	for _, state := range []string{pick(a.dice, "parked", "parked", "dead", "poison"), "pending"} {
+		query := url.Values{"emitter": {a.Target}, "delivery": {state}}
+		response := a.anyClient().Do(a.ctx, http.MethodGet, "/v1/channels/"+c.Name+"/search", query, "", nil)
+
+		var found apitype.SearchResult
+		if response.Outcome == client.Done && json.Unmarshal(response.Body, &found) == nil && len(found.Events) > 0 {
+			return pick(a.dice, found.Events...), true
+		}
+	}
+	return apitype.FoundEvent{}, false
 }
 
 // maybeReplayRange often follows a purge with a replay, because two steps of a plan seldom meet at one emitter.
@@ -29,11 +73,11 @@ func (a *action) maybeReplayRange() {
 	}
 }
 
-// purge counts the target's pending events of a type, or all of them, and discards those a moment later.
-func (a *action) purge(eventType string) {
+// purge counts the target's selected events, and discards those a moment later. event names the one at the selector's position.
+func (a *action) purge(selector apitype.PendingSelector, event string) {
 	c, _ := a.channel()
 	began := a.clock.Now()
-	request := apitype.PurgeRequest{PendingSelector: apitype.PendingSelector{Type: eventType}, DryRun: true}
+	request := apitype.PurgeRequest{PendingSelector: selector, DryRun: true}
 	counted, err := a.takePurgeSteps(c.Name, request)
 	if err != nil || counted.Discarded+counted.Kept == 0 {
 		return
@@ -42,7 +86,7 @@ func (a *action) purge(eventType string) {
 	record := a.record(history.Purge)
 	record.From = began
 	record.Counted = a.clock.Now()
-	record.Type = eventType
+	record.Type, record.Key, record.Event = selector.Type, selector.Key, event
 	record.Events = int(counted.Discarded + counted.Kept)
 
 	// Later events arrive while the operator reads the question, and may join the last batch.
