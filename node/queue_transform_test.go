@@ -84,7 +84,7 @@ func TestAnOrderedQueueParksAReturnedEventUntilItsTransformIsFixed(t *testing.T)
 				parked := q.letters("q", "parked")
 				require.Len(t, parked, 1)
 				require.Contains(t, parked[0].Reason, delivery.TransformFailed)
-				require.Contains(t, q.explain(first.MessageID).Next, "until you fix the transform")
+				require.Contains(t, q.explain(first.MessageID).Next, "until you correct the spec")
 
 				// No receive fails, and other keys flow.
 				q.gets(30)

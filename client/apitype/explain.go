@@ -54,7 +54,7 @@ type Delivery struct {
 	Epoch        uint64 `json:"epoch"`
 	DeadLetterID string `json:"dead_letter_id,omitempty"`
 	// StuckEvents is the size of the batch that DeadLetterID stands for while the event is pending. A replay or a discard
-	// acts on the whole batch.
+	// of that id acts on the whole batch.
 	StuckEvents int `json:"stuck_events,omitempty"`
 	// Parked is set if a pending event was rejected or ran out of retries, and blocks later events with its key.
 	Parked bool `json:"parked,omitempty"`

@@ -242,6 +242,8 @@ func (s *Service) explainRetry(f found, em fsm.EmitterInfo, run fsm.Batch, r fsm
 
 	ttl := time.Duration(em.Spec.Retry.TTL)
 	switch {
+	case next.Parked && r.Cause.InSpec():
+		d.Next = "the emitter's spec fails for it or for an event of its batch, so its key stays parked until you correct the spec or discard that event"
 	case next.Parked:
 		d.Next = fmt.Sprintf("%s keeps retrying at the longest interval: its key is parked (%s), and later events wait", em.Owner, next.Spent)
 		if !r.Cause.BeforeSending() {
@@ -279,7 +281,7 @@ func explainRejected(parked bool, d *apitype.Delivery) {
 func awaitsResend(d *apitype.Delivery) string {
 	wait := "its key is parked and later events wait until you resend or discard it"
 	if d.StuckEvents > 1 {
-		wait += ", either of which acts on a batch of " + humanize.Count(d.StuckEvents, "event")
+		wait += "; a replay sends its whole batch of " + humanize.Count(d.StuckEvents, "event")
 	}
 	return wait + "; to resend it, run penstock dlq replay --id " + d.DeadLetterID
 }

@@ -52,8 +52,8 @@ func (s *Service) explainQueued(em fsm.EmitterInfo, r fsm.RetryInfo, d *apitype.
 	case r.Class == delivery.ClassLease && leaseEnds.After(now):
 		d.NextAttempt = em.Calendar.Timestamp(leaseEnds.UnixNano())
 		d.Next = fmt.Sprintf("it is leased until %s, in receive %d (%s)", em.Calendar.Convert(leaseEnds).Format(time.RFC3339), r.Attempts, r.Reason)
-	case r.Cause == delivery.CauseTransform:
-		d.Next = "the emitter's transform fails for it, so its key stays parked until you fix the transform or discard the event"
+	case r.Cause.InSpec():
+		d.Next = "the queue can't offer it under the present spec, so its key stays parked until you correct the spec or discard the event"
 		return
 	case d.DeadLetterID != "":
 		d.Next = "it has reached its receive limit, so its key stays parked until you act; to replay it, run penstock dlq replay --id " + d.DeadLetterID

@@ -17,7 +17,7 @@ import (
 // Errors lose their type between nodes, so an owner reports this one as the field NoVerdicts of its response, and only if the
 // request has discarded nothing. The node that asked turns the field back into the error.
 var ErrNoVerdicts = errors.New("the emitter is paused, and its filter or transform has failed for so many events that it evaluates " +
-	"no later ones; resume it until the failed events have become poison, or purge it without a selection")
+	"no later ones; correct the spec and resume it, or purge it without a selection")
 
 // awaitVerdicts waits until the events of closed batches have their verdicts, up to seq. It fails with ErrNoVerdicts if
 // they can't come without an operator.
