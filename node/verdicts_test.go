@@ -37,7 +37,7 @@ func (q queues) requireAdvice(want int, path, body string) {
 	q.t.Helper()
 	code, response := q.postJSON(path, body)
 	require.Equal(q.t, want, code, response)
-	require.Contains(q.t, response, "resume it until")
+	require.Contains(q.t, response, "correct the spec and resume it")
 }
 
 // fewDeadLetters allows enough poison for the verdicts to go on, and saves the time for writing the rest.

@@ -155,5 +155,5 @@ func TestAnEventWhoseVerdictCannotComeNamesTheWayOut(t *testing.T) {
 	require.Equal(t, "n1 has not applied the filter to its batch yet", s.delivery("late").Next)
 
 	s.Commit(command.EmitterPause{EmitterRef: em.EmitterRef, Paused: true})
-	require.Contains(t, s.delivery("correct the spec and resume it, or purge it without a selection").Next, "resume it until")
+	require.Contains(t, s.delivery("late").Next, "correct the spec and resume it")
 }
