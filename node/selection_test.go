@@ -159,6 +159,11 @@ func TestABulkDiscardTakesOnlyTheParkedEventsThatItWasAskedFor(t *testing.T) {
 		require.Equal(t, http.StatusConflict, code, response)
 		require.Contains(t, response, "1 other event")
 
+		r.post("e paid dan@example.com")
+		out = ask[apitype.Discarded](r.running, "POST "+route, emitter+`"state":"parked","key":"dan@example.com","dry_run":true}`)
+		require.Contains(t, strings.Join(out.Warnings, ""), "lets 1 waiting event")
+
+		r.respond(http.StatusOK)
 		out = ask[apitype.Discarded](r.running, "POST "+route, emitter+`"state":"parked","key":"dan@example.com"}`)
 		require.EqualValues(t, 1, out.Discarded)
 		require.ElementsMatch(t, []string{"a", "b", "c"}, r.exported(""))

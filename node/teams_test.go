@@ -120,7 +120,10 @@ func TestTheSQSPortKeepsATeamsOperatorToItsChannels(t *testing.T) {
 	})
 }
 
-var retryForms = regexp.MustCompile(`action="([^"]*do=retry[^"]*)"`)
+var (
+	retryForms  = regexp.MustCompile(`action="([^"]*do=retry[^"]*)"`)
+	resumeForms = regexp.MustCompile(`action="([^"]*do=resume[^"]*)"`)
+)
 
 func TestTheOverviewFitsATeam(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
@@ -128,11 +131,12 @@ func TestTheOverviewFitsATeam(t *testing.T) {
 		s.token = s.tokens["root"]
 		requests := declareTwoTeams(s.running, "total")
 
-		// Both teams have a parked key, but only one gets a button.
+		// Both teams have a parked key, but only one is offered a replay.
 		whole := s.logIn("growth").html
 		require.Contains(t, whole, "payments/out has 1 parked key")
-		require.NotContains(t, whole, "retry payments/out")
-		require.Len(t, retryForms.FindAllString(whole, -1), 1)
+		require.NotContains(t, whole, "replay payments/out")
+		require.Equal(t, 1, strings.Count(whole, "Inspect and replay"))
+		require.Empty(t, retryForms.FindAllString(whole, -1), "a retry would resend every rejected event")
 
 		narrowed := s.visit("?channel=growth.*", nil).html
 		require.Contains(t, narrowed, "growth.mail/out has 1 parked key")
@@ -144,9 +148,17 @@ func TestTheOverviewFitsATeam(t *testing.T) {
 		time.Sleep(time.Second)
 		require.EqualValues(t, 2, requests.Load())
 
-		// The current one asks, and leads back to the narrowed page.
-		require.Contains(t, narrowed, "Resend the parked events")
-		after := s.visit(html.UnescapeString(retryForms.FindStringSubmatch(narrowed)[1]), url.Values{})
+		// The current one asks.
+		emitter := s.visit("emitter?channel=growth.mail&name=out", nil).html
+		require.Contains(t, emitter, "Resend the parked events")
+		s.visit(html.UnescapeString(retryForms.FindStringSubmatch(emitter)[1]), url.Values{})
+		time.Sleep(time.Second)
+
+		// A finding's button leads back to the narrowed page.
+		s.visit("emitter?channel=growth.mail&name=out&do=pause", url.Values{})
+		time.Sleep(5 * time.Second)
+		narrowed = s.visit("?channel=growth.*", nil).html
+		after := s.visit(html.UnescapeString(resumeForms.FindStringSubmatch(narrowed)[1]), url.Values{})
 		require.Equal(t, "growth.*", after.Request.URL.Query().Get("channel"))
 		time.Sleep(time.Second)
 		require.EqualValues(t, 3, requests.Load())

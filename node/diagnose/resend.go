@@ -26,7 +26,9 @@ func skipWait(e *emitter) (remedy, command string) {
 // largest first.
 func (v *view) adviseReplay(f *apitype.Finding, e *emitter, groups []*deadletter.Group, state string) {
 	chosen := groupToReplay(groups, state)
-	if chosen == nil {
+
+	// A parked event that the spec has failed for is sent as soon as the spec is corrected.
+	if chosen == nil || (state == fsm.StateParked && chosen.Newest.Cause.InSpec()) {
 		f.Command = "penstock dlq " + e.String()
 		return
 	}

@@ -63,6 +63,14 @@ func (c *Catalog) PlanDiscard(ctx context.Context, s Selector) (d DiscardPlan, e
 	return d, err
 }
 
+// Heads returns the planned letters and batches, with only their sequence numbers.
+func (d *DiscardPlan) Heads() (heads []fsm.FailedDelivery) {
+	for _, l := range d.letters {
+		heads = append(heads, fsm.FailedDelivery{Seq: l.seq})
+	}
+	return heads
+}
+
 func eventsIn(letters []plannedLetter) (n uint64) {
 	for _, l := range letters {
 		n += l.events

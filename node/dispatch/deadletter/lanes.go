@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/hex"
+	"slices"
 
 	"penstock/emit"
 	"penstock/fsm"
@@ -66,4 +67,38 @@ func (s *Service) lanesOfBatch(ctx context.Context, d *fsm.FailedDelivery, order
 		labels = append(labels, hex.EncodeToString(sum[:8]))
 	}
 	return ids, labels
+}
+
+// leftOver returns the ids that were not sent, except those that may have been held back in order not to overtake a letter that
+// is still open. lanes is from lanesOf.
+func leftOver(statuses []emit.ReplayStatus, lanes map[string][]string) (ids []string) {
+	var open []string
+	for _, status := range statuses {
+		switch status.State {
+		case emit.ReplayNotSent:
+			ids = append(ids, status.ID)
+		case emit.ReplayFailed, emit.ReplayUnknown, emit.ReplayInProgress:
+			open = append(open, status.ID)
+		}
+	}
+
+	// A batch that is held back stays open too, and blocks its other keys in turn.
+	for i := 0; i < len(open); i++ {
+		ids = slices.DeleteFunc(ids, func(id string) bool {
+			held := mayShareLane(lanes[open[i]], lanes[id])
+			if held {
+				open = append(open, id)
+			}
+			return held
+		})
+	}
+	return ids
+}
+
+// mayShareLane compares the lanes of two ids. nil stands for any lane.
+func mayShareLane(a, b []string) bool {
+	if a == nil || b == nil {
+		return (a == nil || len(a) > 0) && (b == nil || len(b) > 0)
+	}
+	return slices.ContainsFunc(a, func(lane string) bool { return slices.Contains(b, lane) })
 }

@@ -13,7 +13,6 @@ import (
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/internal/loop"
-	"penstock/internal/spec"
 )
 
 // RunReplays runs an emitter's scheduled and manual replays until ctx ends, and waits for them to finish. They
@@ -117,9 +116,9 @@ func (s *Service) replayHere(ctx context.Context, q request) ([]emit.ReplayStatu
 	}
 
 	// If the emitter has restarted meanwhile, its next runner sends what the last one has left.
+	requested := q.IDs
 	for {
-		q.IDs = leftOver(statuses, running.cfg.Order)
-		if len(q.IDs) == 0 {
+		if !slices.ContainsFunc(statuses, func(st emit.ReplayStatus) bool { return st.State == emit.ReplayNotSent }) {
 			return statuses, nil
 		}
 
@@ -130,6 +129,10 @@ func (s *Service) replayHere(ctx context.Context, q request) ([]emit.ReplayStatu
 		}
 		running = next
 
+		q.IDs = leftOver(statuses, s.lanesOf(ctx, requested))
+		if len(q.IDs) == 0 {
+			return statuses, nil
+		}
 		later, err := s.replayWith(ctx, running, q)
 		if err != nil {
 			return nil, err
@@ -151,22 +154,6 @@ func (s *Service) replayWith(ctx context.Context, running *owned, q request) ([]
 	// An id can also name a stuck batch, which is still pending, so the emitter's Run has to send it.
 	s.retryStuck(ctx, running, q, statuses)
 	return statuses, err
-}
-
-// leftOver returns the ids that were not sent. On an ordered channel it returns none if another letter of the request may still
-// be open, because they could have been held back in order not to overtake it.
-func leftOver(statuses []emit.ReplayStatus, order spec.Order) (ids []string) {
-	for _, status := range statuses {
-		switch status.State {
-		case emit.ReplayNotSent:
-			ids = append(ids, status.ID)
-		case emit.ReplayFailed, emit.ReplayUnknown, emit.ReplayInProgress:
-			if order != spec.OrderNone {
-				return nil
-			}
-		}
-	}
-	return ids
 }
 
 // startPoll is the interval at which a request checks whether the replays of a new runner have started.
