@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 )
 
 // The emitter may have sent the chosen events since, even if it is paused again.
@@ -37,4 +38,26 @@ func TestAPurgeMustBeAppliedBeforeAnOwnerGetsItsLeaseBack(t *testing.T) {
 
 	purgedAt, _ := r.m.Applied()
 	require.Equal(t, purgedAt, r.m.OwnersIndex())
+}
+
+func TestAPurgeOfEventsTakesDeadLettersOnlyIfAskedAndUnlessAReplayHasThem(t *testing.T) {
+	r, e := withFivePendingEvents(t, singlesEmitter("e"))
+	r.raiseLevel()
+	r.makeLetter(e, 1, delivery.Poison)
+	r.makeLetter(e, 2, delivery.Dead)
+	r.makeLetter(e, 3, delivery.Dead)
+
+	intent := [16]byte{1}
+	r.apply(command.AuditIntent{ID: intent}, command.ReplayClaim{EmitterRef: e.EmitterRef, Epoch: e.Epoch, Node: e.Owner, ID: intent, Seqs: []uint64{3}})
+	r.apply(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: true})
+
+	purge := command.PurgeEvents{EmitterRef: e.EmitterRef, Last: 5}
+	purge.PausedAt, purge.Seqs = r.emitter("c", 0).PausedAt, []uint64{1, 2, 3, 4}
+	require.Equal(t, command.OK, r.applyStatus(purge))
+	require.Equal(t, []uint64{4}, discardedOf(r.reopen(), e, 5))
+
+	purge.Letters = true
+	require.Equal(t, command.OK, r.applyStatus(purge))
+	require.Equal(t, []uint64{1, 2, 4}, discardedOf(r.reopen(), e, 5))
+	require.EqualValues(t, 1, ledgerOf(t, r.reopen(), "c")[0].Dead)
 }

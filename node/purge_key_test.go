@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client/apitype"
+	"penstock/node/config"
 )
 
 // postKeyed is post with the first letter of each id as its order key.
@@ -118,6 +119,38 @@ func TestAPurgeByKeyKeepsABatchThatMayBeOnItsWay(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAtTheFirstFeatureLevelAParkedBatchStaysWhole(t *testing.T) {
+	withMailer(t, 1, "key", inPairs, func(t *testing.T, m *mailer) {
+		m.parkPair()
+		m.pause()
+
+		m.requireRejectedPurge(`{"key":"p","reason":"too early"}`, http.StatusConflict)
+		m.requirePurge(params{"type": "p"}, 2, 1)
+		require.Equal(t, 2, m.parked()[0].Events)
+	}, func(cfg *config.Config) { cfg.Cluster.MaxFeatureLevel = 1 })
+}
+
+func TestAPurgeByKeyWorksAndHoldsAcrossFailovers(t *testing.T) {
+	withMailer(t, 3, "key", inPairs, func(t *testing.T, m *mailer) {
+		restartAll := func() {
+			for node := range m.nodes {
+				m.restart(node)
+			}
+			time.Sleep(30 * time.Second)
+		}
+
+		m.parkPair()
+		m.pause()
+		restartAll()
+		m.requirePurge(params{"key": "p"}, 3, 0)
+
+		restartAll()
+		require.Equal(t, "r1", m.parked()[0].EventID)
+		m.resendParked()
+		m.requireFinally("r1", "s1", "t1", "x1,x2")
+	})
 }
 
 func TestAPurgeByKeyTakesDeadLettersAndInvalidEvents(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/internal/testkit/bubble"
+	"penstock/node/config"
 )
 
 // mailer is the channel c with the webhook "mail", beside the queue q. An event's type is the first letter of its id: p for a
@@ -36,14 +37,14 @@ const (
 )
 
 // withMailer runs test with a webhook that accepts everything. settings are members of its emitter, each followed by a comma.
-func withMailer(t *testing.T, nodes int, order, settings string, test func(*testing.T, *mailer)) {
+func withMailer(t *testing.T, nodes int, order, settings string, test func(*testing.T, *mailer), tune ...func(*config.Config)) {
 	withQueues(t, nodes, func(t *testing.T, q queues) {
 		m := &mailer{queues: q}
 		m.status.Store(http.StatusOK)
 		m.emitter = fmt.Sprintf(`{"name":"mail","kind":"webhook",%s"webhook":{"url":%q,"mode":"plain"}}`, settings, bubble.Server(t, m).URL)
 		q.declare(fmt.Sprintf(`"order":%q`, order), "", m.emitter)
 		test(t, m)
-	})
+	}, tune...)
 }
 
 func (m *mailer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
