@@ -121,7 +121,7 @@ func samples() map[string]Command {
 		"job-control":     JobControl{ID: id, State: JobPaused},
 		"job-start-with": JobStartWith{
 			JobStart:   JobStart{ID: id, EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, Target: 8, FromLog: true, FromIndex: 300},
-			JobOptions: JobOptions{SkipDiscarded: true},
+			JobOptions: JobOptions{SkipDiscarded: true, Poison: true, Parked: true, OnlyParked: true, Key: id},
 		},
 		"withdraw": Withdraw{
 			Cancel:    Cancel{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, SpecVersion: 3, Deadline: 99, Seqs: []uint64{5, 299}, DedupKey: id},
