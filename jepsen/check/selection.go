@@ -7,7 +7,8 @@ import (
 )
 
 // checkSelection verifies that an event reaches only emitters that select it, and that an invalid event reaches none
-// unless an operator forces it, as poison or in a range. A replay may use a later selection than the first delivery.
+// unless an operator forces it, as poison or in a range. Other poison needs only a replay, which may use a later selection than the
+// first delivery.
 func checkSelection(in Input, f *facts) *Result {
 	r := newResult("selection")
 	judge := func(e EmitterInfo, event string, at int64) {
@@ -18,7 +19,7 @@ func checkSelection(in Input, f *facts) *Result {
 		}
 
 		replayed := in.acted(func(a history.Action) bool {
-			again := (a.Force && e.first(v)&poisons != 0) || a.Emitter != e.Name || a.Kind == history.DeliveredJob
+			again := e.first(v)&poisons != 0 || a.Emitter != e.Name || a.Kind == history.DeliveredJob
 			if a.Receiver != e.Name || a.From > at || !again {
 				return false
 			}
@@ -50,7 +51,9 @@ func checkSelection(in Input, f *facts) *Result {
 
 // filteredBetween returns how many of a channel's events the ledger must count as filtered at an emitter, and how many it may.
 func filteredBetween(in Input, f *facts, e EmitterInfo) (least, most uint64) {
-	forced := in.acted(func(a history.Action) bool { return a.Force && a.Emitter == e.Name && a.Kind != history.DeliveredJob })
+	replayed := in.acted(func(a history.Action) bool {
+		return a.Emitter == e.Name && (a.Kind == history.Replay || a.Kind == history.LettersJob)
+	})
 	due := f.due(e.Channel)
 	for _, s := range due {
 		v := f.fates[key{e.Channel, s.Source, s.ID}]
@@ -59,7 +62,7 @@ func filteredBetween(in Input, f *facts, e EmitterInfo) (least, most uint64) {
 		case w == filters && !e.Passing:
 			least++
 			most++
-		case w&filters != 0, forced && w&poisons != 0 && e.decide(v.trait, v.sentAt, math.MaxInt64)&filters != 0:
+		case w&filters != 0, replayed && w&poisons != 0 && e.decide(v.trait, v.sentAt, math.MaxInt64)&filters != 0:
 			most++
 		}
 	}

@@ -93,7 +93,8 @@ type DeadLetter struct {
 	Emitter  string `json:"emitter"`
 	Position string `json:"position"`
 	State    string `json:"state"`
-	Events   int    `json:"events,omitempty"` // of a parked or retrying batch
+	Events   int    `json:"events,omitempty"`   // of a parked or retrying batch
+	Selected int    `json:"selected,omitempty"` // of those, if not all
 	// Redeliveries counts the replays that have failed.
 	Redeliveries int `json:"redeliveries,omitempty"`
 	// Rejected and Exhausted are the two reasons why only an operator resends it.

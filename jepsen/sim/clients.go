@@ -55,6 +55,9 @@ func (p plan) specs() map[string]string {
 		if s.Kind == incidentName {
 			specs[incidentName] = string(incidentChannelOf(s).spec())
 		}
+		if s.Kind == successionName {
+			specs[successionName] = string(successionChannelOf(s).spec())
+		}
 		if s.Kind == changesName {
 			specs[changesName] = string(changesChannel(s).spec(p))
 		}

@@ -63,11 +63,19 @@ type destinations struct {
 	marks    map[string]mark        // by sink
 	small    *smallReceiver         // if set, it serves the first emitter of the progress channel
 
-	incident *incidentDestination
+	incident   *incidentDestination
+	succession *successionDestination
 }
 
 func newDestinations(r *run) *destinations {
-	return &destinations{run: r, outages: map[string][]*reaction{}, tries: map[string]int{}, marks: map[string]mark{}, incident: newIncidentDestination()}
+	return &destinations{
+		run:        r,
+		outages:    map[string][]*reaction{},
+		tries:      map[string]int{},
+		marks:      map[string]mark{},
+		incident:   newIncidentDestination(),
+		succession: &successionDestination{rounds: map[string][]int{}},
+	}
 }
 
 func (d *destinations) locked(f func()) {
@@ -197,6 +205,10 @@ func (d *destinations) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		d.run.violation(a.From, "a webhook of %s lacks the trace context of its event", a.Emitter)
 	}
 
+	if a.Emitter == successionName {
+		d.succession.serve(w, events)
+		return
+	}
 	if a.Emitter == incidentName {
 		d.incident.serve(w, req, events)
 		return

@@ -55,8 +55,8 @@ type incidentChannel struct {
 
 func incidentChannelOf(s step) incidentChannel {
 	d := newDice(^s.Seed)
-	if d.oneIn(4) {
-		return incidentChannel{ordered: true, parks: true, batch: 1, concurrency: 8}
+	if d.oneIn(3) {
+		return incidentChannel{ordered: true, parks: true, batch: pick(d, 1, 1, 4), concurrency: 8}
 	}
 	return incidentChannel{ordered: d.oneIn(3), batch: pick(d, 1, 1, 4), concurrency: 8}
 }
@@ -103,10 +103,10 @@ func handleIncident(a *action) {
 	a.operator.mu.Unlock()
 
 	if in.channel.parks && !in.level2 {
-		return // Below that level, parked events have only their status as their cause.
+		return // Below that level, parked events have only their status as their cause, and no job takes them.
 	}
 	fixable, lasting, ok := in.twoGroups()
-	if ok && (in.channel.parks || in.replayFixable(fixable, lasting) && in.replayLasting(lasting)) {
+	if ok && in.checkSelection() && in.replayFixable(fixable, lasting) && in.replayLasting(lasting) {
 		a.confirm("%+v, undisturbed: %t", in.channel, in.undisturbed())
 	}
 }
@@ -115,15 +115,10 @@ func handleIncident(a *action) {
 func (in *incident) failAll() bool {
 	defer in.reserveVolumes()()
 
-	keys := 8
-	if in.channel.parks {
-		keys = incidentEvents
-	}
-
 	var batch []object
 	for n := range incidentEvents {
 		batch = append(batch, object{
-			"specversion": "1.0", "id": strconv.Itoa(n), "source": "/incident", "type": types[n%len(types)], "subject": fmt.Sprint("k", n%keys), "data": object{},
+			"specversion": "1.0", "id": strconv.Itoa(n), "source": "/incident", "type": incidentType(n), "subject": in.keyOf(n), "data": object{},
 		})
 	}
 	if _, sent := in.ingest(in.anyClient, batch); !sent {
@@ -181,8 +176,12 @@ func (in *incident) replayFixable(group, other apitype.Group) bool {
 	events := in.rejectedWith(codeFixable)
 	in.locked(func() {
 		in.mended = true
-		in.stubborn = events[0]
 		in.takes = pick(in.dice, 0, 300*time.Millisecond, 3*time.Second)
+
+		// After a 500, the emitter would retry a parked event by itself, and no job would count its arrival.
+		if !in.channel.parks {
+			in.stubborn = events[0]
+		}
 	})
 
 	job, ok := in.startJob(group)
@@ -280,7 +279,7 @@ func (in *incident) checkArrivals(selected []int) bool {
 				in.violation(in.Target, "the replay of a group has sent event %d, which has another cause", n)
 			}
 		case arrivals[n] == 0:
-			in.violation(in.Target, "the dead letter of event %d is closed, but it has not arrived", n)
+			in.violation(in.Target, "event %d is no longer listed as failed, but it has not arrived", n)
 		case arrivals[n] > 1 && in.level2 && in.undisturbed():
 			in.violation(in.Target, "event %d has arrived %d times, without a fault or a late response", n, arrivals[n])
 		}

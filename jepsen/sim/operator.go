@@ -183,11 +183,22 @@ func resize(a *action) {
 	})
 }
 
-// replaceEmitter drains an emitter, and adds its successor in the same change.
+// replaceEmitter drains an emitter, and adds its successor. On an ordered channel that takes two changes, because a single one
+// may be refused, or hold the successor for as long as an event fails. The step successionName covers that case.
 func replaceEmitter(a *action) {
-	a.changeSpec(func(c *channel, i int) {
-		c.Emitters[i].Draining = true
+	add := func(c *channel, _ int) {
 		c.Emitters = append(c.Emitters, c.drawEmitter(a.dice, fmt.Sprint(a.Target, "-then", a.id)))
+	}
+	drain := func(c *channel, i int) { c.Emitters[i].Draining = true }
+
+	if c, _ := a.channel(); c.Order != "none" {
+		a.changeSpec(add)
+		a.changeSpec(drain)
+		return
+	}
+	a.changeSpec(func(c *channel, i int) {
+		drain(c, i)
+		add(c, i)
 	})
 }
 

@@ -155,6 +155,7 @@ func drawPlan(seed uint64) plan {
 	p.drawRecoveries()
 	p.drawChanges()
 	p.drawIncident()
+	p.drawSuccession()
 	p.Limits = limit.Draw(d.Rand)
 	return p
 }

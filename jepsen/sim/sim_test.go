@@ -165,6 +165,13 @@ func TestAnIncidentIsHandledByItsGroups(t *testing.T) {
 	require.Subset(t, passes(t, p).Steps, map[string]int{incidentName: 1})
 }
 
+func TestNewKeysAndANewEmitterWaitForTheBacklog(t *testing.T) {
+	p := small(step{Kind: successionName, Target: successionName, Seed: 1})
+	p.Nodes = 1
+
+	require.Subset(t, passes(t, p).Steps, map[string]int{successionName: 1})
+}
+
 func TestAClusterKeepsItsBatchesWhileATransformBreaksAndIsFixed(t *testing.T) {
 	systems.Only(t)
 	p := small(
