@@ -207,7 +207,8 @@ func (m *mover) destinationOf(it *item) string {
 	// Skip an event that no worker would receive, unless it holds its key.
 	alone := fsm.Batch{First: it.Seq, Last: it.Seq}
 	_, failed := m.Machine.Excluded(m.task.EmitterRef, alone)
-	becomesPoison := len(failed) > 0 && !m.cfg.ParksPoison
+	queue, _ := m.Machine.Emitter(m.task.EmitterRef)
+	becomesPoison := len(failed) > 0 && !queue.Parking.Holds(alone, it.Seq, it.OrderKey)
 	if it.Invalid || becomesPoison || it.Event.Addressees().Excludes(m.task.Emitter) {
 		results.Skipped++
 		return ""

@@ -454,6 +454,23 @@ func TestAMoveTaskWaitsForTheFilterOfItsQueueAndLeavesPoisonBehind(t *testing.T)
 	})
 }
 
+func TestAMoveTaskLetsNoMessageOvertakeOneWhoseFilterHasFailed(t *testing.T) {
+	withQueues(t, spec.OrderKey, func(t *testing.T, m *moveHarness) {
+		m.Commit(command.Feature{Level: fsm.FeatureLevel})
+		m.changeSource(func(e *spec.Emitter) { e.Filter = "data.wanted" })
+		m.enqueue(message("a1"), message("a2"), message("b1"))
+
+		e := m.Emitter("c", "e")
+		m.Commit(command.Verdicts{Node: "n1", Items: []command.VerdictRange{
+			{EmitterRef: e.EmitterRef, Epoch: e.Epoch, First: 1, Last: 3, Selected: []uint64{1, 2, 3}, Failed: []uint64{1}},
+		}})
+
+		m.startMove("first", 0)
+		m.finishMove(1, 0, 2)
+		require.Equal(t, []string{"b1"}, m.arrived["first"])
+	})
+}
+
 func TestAMoveTaskLeavesTheMessagesThatWereNotDueAtItsStart(t *testing.T) {
 	withQueues(t, spec.OrderNone, func(t *testing.T, m *moveHarness) {
 		m.changeSource(func(e *spec.Emitter) { e.Delay = spec.Duration(time.Minute) })
