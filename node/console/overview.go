@@ -1,7 +1,6 @@
 package console
 
 import (
-
 	"penstock/client/apitype"
 )
 
