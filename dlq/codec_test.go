@@ -76,6 +76,16 @@ func TestFixtureOfAParkedEventDecodesForEver(t *testing.T) {
 	require.Empty(t, cmp.Diff(parked, got))
 }
 
+func TestFixtureOfAnEventInAParkedBatchDecodesForEver(t *testing.T) {
+	parked := record(1)
+	parked.State, parked.BatchEvents = Parked, 3
+
+	line := frozen.Equal(t, "testdata/format/v1/parked-batch.jsonl", []byte(lineOf(t, parked)))
+	got, err := ParseLine(line)
+	require.NoError(t, err)
+	require.Empty(t, cmp.Diff(parked, got))
+}
+
 // Operators read the files with their own tools, so each JSON line must have the documented fields.
 func TestADeadLetterHasItsReasonAndAuditData(t *testing.T) {
 	var m map[string]any

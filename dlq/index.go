@@ -69,6 +69,12 @@ func (x *index) dropFile(number uint64) {
 	}
 }
 
+// StateOfLine returns the state of a record without parsing its line.
+func StateOfLine(line []byte) State {
+	_, state, _ := headOf(line)
+	return state
+}
+
 // headOf reads id and state from the beginning of a line that AppendLine wrote, without parsing it.
 func headOf(line []byte) (id []byte, state State, ok bool) {
 	rest, ok := bytes.CutPrefix(line, []byte(`{"v":1,"id":"`))

@@ -87,6 +87,9 @@ func (v *Volume) mergeOpen(ctx context.Context, records []Record, open func(*Rec
 
 // merged combines two records of one delivery.
 func merged(a, b Record) Record {
+	a.ShrinkBatch(b.BatchEvents)
+	b.ShrinkBatch(a.BatchEvents)
+
 	r, other := b, a
 	if supersedes(&a, &b) {
 		r, other = a, b

@@ -8,7 +8,6 @@ import (
 
 	"penstock/internal/delivery"
 	"penstock/internal/untrusted"
-	"penstock/internal/vfs/errfs"
 	"penstock/internal/vfs/memfs"
 )
 
@@ -90,19 +89,6 @@ func TestAParkedEventIsNoDeadLetterInTheStatistics(t *testing.T) {
 	require.Zero(t, statsOf(t, v).OldestDead)
 }
 
-func TestForgottenResponsesLeaveTheFilesAtOnce(t *testing.T) {
-	fsys := memfs.New()
-	v := open(t, fsys)
-	require.NoError(t, v.Append(t.Context(), records(1, 1)))
-
-	latest := attemptAfter(time.Hour, 400, "about the rest")
-	require.NoError(t, v.NoteReplays(t.Context(), []Change{{ID: record(1).ID, Attempt: &latest, ForgetResponses: true}}))
-
-	_, responses := responsesIn(t, v, record(1).ID)
-	require.Equal(t, []string{"", "", "about the rest"}, responses)
-	require.NotContains(t, readFile(t, fsys, sealedName(1)), "<later>")
-}
-
 func TestAVolumeKnowsItsEmittersAfterAStartARewriteAndAMerge(t *testing.T) {
 	fsys := memfs.New()
 	all := records(1, 3)
@@ -125,18 +111,6 @@ func TestAVolumeKnowsItsEmittersAfterAStartARewriteAndAMerge(t *testing.T) {
 	require.Equal(t, want[:1], v.Emitters())
 }
 
-func TestResponsesAreForgottenInAFullVolumeToo(t *testing.T) {
-	v := open(t, memfs.New())
-	require.NoError(t, v.Append(t.Context(), records(1, 1)))
-	v.cfg.MaxBytes = 1
-
-	latest := attemptAfter(time.Hour, 400, "about the rest")
-	require.NoError(t, v.NoteReplays(t.Context(), []Change{{ID: record(1).ID, Attempt: &latest, ForgetResponses: true}}))
-
-	_, responses := responsesIn(t, v, record(1).ID)
-	require.Equal(t, []string{"", ""}, responses)
-}
-
 func TestARebuiltRecordAddsOnlyAFailureThatTheOriginalHasMissed(t *testing.T) {
 	original := record(1)
 	rebuilt := original
@@ -146,20 +120,4 @@ func TestARebuiltRecordAddsOnlyAFailureThatTheOriginalHasMissed(t *testing.T) {
 
 	rebuilt.countReplays(original.RedeliveryCount + 1)
 	require.Equal(t, 402, merged(rebuilt, original).Status)
-}
-
-func TestResponsesThatAFullDiskHasKeptAreForgottenOnceThereIsSpace(t *testing.T) {
-	fsys := errfs.Wrap(memfs.New(), nil)
-	v := open(t, fsys)
-	require.NoError(t, v.Append(t.Context(), records(1, 1)))
-
-	fsys.Set(noSpace)
-	latest := attemptAfter(time.Hour, 400, "about the rest")
-	require.Error(t, v.NoteReplays(t.Context(), []Change{{ID: record(1).ID, Attempt: &latest, ForgetResponses: true}}))
-	_, responses := responsesIn(t, v, record(1).ID)
-	require.Equal(t, []string{"", "", "about the rest"}, responses)
-
-	fsys.Set(nil)
-	require.NoError(t, v.Maintain())
-	require.NotContains(t, readFile(t, fsys, sealedName(1)), "<later>")
 }

@@ -52,7 +52,7 @@ func (v *Volume) saveReplays() error {
 func (v *Volume) writeNoted() (err error) {
 	var lines []byte
 	for _, c := range v.replays {
-		r := Record{ID: c.ID, State: Dead, RedeliveryCount: c.RedeliveryCount, AttemptCount: c.AttemptCount}
+		r := Record{ID: c.ID, State: Dead, RedeliveryCount: c.RedeliveryCount, AttemptCount: c.AttemptCount, BatchEvents: c.BatchEvents}
 		if c.Attempt != nil {
 			r.Attempts = []delivery.Attempt{*c.Attempt}
 		}
@@ -97,7 +97,7 @@ func (v *Volume) restoreReplays() error {
 			continue
 		}
 
-		c := Change{ID: r.ID, RedeliveryCount: r.RedeliveryCount, AttemptCount: r.AttemptCount}
+		c := Change{ID: r.ID, RedeliveryCount: r.RedeliveryCount, AttemptCount: r.AttemptCount, BatchEvents: r.BatchEvents}
 		if len(r.Attempts) > 0 {
 			c.Attempt = &r.Attempts[0]
 		}

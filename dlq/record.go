@@ -40,6 +40,9 @@ type Record struct {
 	Seq      uint64
 	Position event.Position
 	BatchID  string
+	// BatchEvents is the number of events in the batch that got the responses in Attempts, or 0 if that isn't tracked.
+	// See ShrinkBatch.
+	BatchEvents int
 	// Owner and Epoch identify the writer, which may no longer be the owner.
 	Owner string
 	Epoch uint64
@@ -88,6 +91,7 @@ func (r *Record) line() *line {
 		Seq:             r.Seq,
 		Position:        r.Position.String(),
 		BatchID:         r.BatchID,
+		BatchEvents:     r.BatchEvents,
 		Owner:           r.Owner,
 		Epoch:           r.Epoch,
 		Class:           r.Class.String(),
@@ -158,6 +162,7 @@ func (l *line) record() (Record, error) {
 		EmitterRef:      delivery.EmitterRef{ChannelIndex: l.ChannelIndex, EmitterIndex: l.EmitterIndex},
 		Seq:             l.Seq,
 		BatchID:         l.BatchID,
+		BatchEvents:     l.BatchEvents,
 		Owner:           l.Owner,
 		Epoch:           l.Epoch,
 		Status:          l.Status,

@@ -45,8 +45,7 @@ func (v *Volume) NoteReplays(ctx context.Context, failed []Change) error {
 	full := len(v.replays) >= maxUnwrittenReplays
 	v.mu.Unlock()
 
-	erases := slices.ContainsFunc(failed, func(c Change) bool { return c.ForgetResponses })
-	if !full && !erases {
+	if !full {
 		return nil
 	}
 	return v.writeReplays(ctx)
@@ -92,9 +91,7 @@ func (v *Volume) writeReplays(ctx context.Context) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 
-	// After an error, only the changes that erase something are tried again (P14).
-	done := func(c Change) bool { return err == nil || !c.ForgetResponses }
-	v.replays = slices.Concat(slices.DeleteFunc(replays, done), v.replays[len(replays):])
+	v.replays = slices.Clone(v.replays[len(replays):])
 	v.replaysSince = v.cfg.Now()
 	v.replaysUnsaved = true
 	if v.hasNoted && v.usable() == nil {

@@ -324,13 +324,10 @@ func (p *push) retryLater(batch *trackedBatch, out Outcome) {
 		cause = causeInSpec
 	}
 
-	// The records of a batch that has lost events must forget their earlier responses, even if it is no longer parked (P14).
-	updatesRecords := batch.pushed.shrunk || (out.Parked && !batch.repeatsMistakeInSpec())
-
 	switch {
 	case out.Parked && !wasParked:
 		p.run.recordParked(batch, out, cause, func() { p.awaitRetry(batch, out) })
-	case wasParked && updatesRecords:
+	case out.Parked && !batch.repeatsMistakeInSpec():
 		// An operator may send it again at any moment, so it must not wait for the volume.
 		p.run.recordParked(batch, out, cause, nil)
 		p.awaitRetry(batch, out)

@@ -73,7 +73,6 @@ type pushRecord struct {
 	failedHere bool // an attempt failed in this Run
 	limited    bool // the last attempt was rate-limited
 	alone      bool // it has led a join that failed, or would fail any join
-	shrunk     bool // it has lost events since its last record as a parked batch
 	announced  bool // at-most-once: the log has the announcement of the only attempt
 
 	fingerprint delivery.Fingerprint // of its last failure, if it is stuck; the history may lack that response

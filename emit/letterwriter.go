@@ -163,6 +163,11 @@ func (w *letterWriter) abandon() (letters []unwrittenLetter) {
 }
 
 func (w *letterWriter) appendRecords(records []DeadLetter, l *unwrittenLetter, deliveries []Delivery) []DeadLetter {
+	batchEvents := 0
+	if l.batch.first != l.batch.last && w.cfg.RecordsParked != nil && w.cfg.RecordsParked() {
+		batchEvents = len(deliveries)
+	}
+
 	for _, d := range deliveries {
 		records = append(records, DeadLetter{
 			Channel:     w.cfg.Channel,
@@ -171,6 +176,7 @@ func (w *letterWriter) appendRecords(records []DeadLetter, l *unwrittenLetter, d
 			Node:        w.cfg.Node,
 			Epoch:       w.cfg.Epoch,
 			BatchID:     l.batch.id,
+			BatchEvents: batchEvents,
 			Seq:         d.Seq,
 			Position:    d.Position,
 			Event:       d.Event,

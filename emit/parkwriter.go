@@ -45,9 +45,7 @@ func (r *runner) recordParked(batch *trackedBatch, out Outcome, cause string, th
 	for i := range records {
 		records[i].History = history
 		records[i].Parked = true
-		records[i].Shrunk = batch.pushed.shrunk
 	}
-	batch.pushed.shrunk = false
 	r.parked.queued = append(r.parked.queued, parkedBatch{records, then})
 }
 

@@ -114,7 +114,7 @@ func TestAQueueRecordsAParkedMessage(t *testing.T) {
 }
 
 // The record of the event that stays has a response to the whole batch, which may quote the delivered event (P14).
-func TestAParkedBatchThatShrinksForgetsItsResponsesEvenIfItHasRetriesLeft(t *testing.T) {
+func TestTheRecordsOfAParkedBatchSayHowManyEventsTheirResponsesMayQuote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, cfg := parking(t)
 		reject := w.deliver
@@ -122,7 +122,7 @@ func TestAParkedBatchThatShrinksForgetsItsResponsesEvenIfItHasRetriesLeft(t *tes
 			if len(w.sentIDs()) == 1 {
 				return reject(ctx, b)
 			}
-			return Result{Class: delivery.ClassTransient, Failures: map[uint64]sink.Failure{2: {Class: delivery.ClassTransient}}}
+			return Result{Class: delivery.ClassPermanent, Failures: map[uint64]sink.Failure{2: {Class: delivery.ClassPermanent}}}
 		}
 
 		stop := w.start(cfg)
@@ -131,9 +131,9 @@ func TestAParkedBatchThatShrinksForgetsItsResponsesEvenIfItHasRetriesLeft(t *tes
 		time.Sleep(time.Millisecond)
 		stopCleanly(t, stop)
 
-		require.False(t, w.outcomes[len(w.outcomes)-1].Parked)
+		require.Equal(t, 2, w.letters[0].BatchEvents)
 		last := w.letters[len(w.letters)-1]
 		require.EqualValues(t, 2, last.Seq)
-		require.True(t, last.Shrunk)
+		require.Equal(t, 1, last.BatchEvents)
 	})
 }

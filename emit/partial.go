@@ -44,7 +44,6 @@ func (p *push) divide(batch *trackedBatch, response Result) {
 	// The earlier responses may quote the events that leave the batch, and the rest can stay pending indefinitely (P14).
 	if div.parts > 0 {
 		p.run.memory.forgetResponses(batch)
-		batch.pushed.shrunk = true
 	}
 	p.continueWhole(div)
 }

@@ -69,9 +69,11 @@ type DeadLetter struct {
 	Event    event.Event
 	// Poison distinguishes poison from an ordinary dead letter.
 	Poison bool
-	// Parked means that the delivery stays pending. Shrunk then says that its batch has lost events since the last write, which
-	// earlier responses may quote.
-	Parked, Shrunk bool
+	// Parked means that the delivery stays pending.
+	Parked bool
+	// BatchEvents is the number of events that the responses in History may quote. It is 0 if the batch has always had only
+	// one, and below feature level 2.
+	BatchEvents int
 
 	Class  delivery.Class
 	Status int

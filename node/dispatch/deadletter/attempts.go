@@ -99,14 +99,15 @@ func responseOf(d *fsm.FailedDelivery, key event.IDKey, attempts []Attempt) untr
 }
 
 func (s *Service) attemptsHere(_ context.Context, id string) ([]Attempt, error) {
-	return attemptsIn(s.deps.Volume, id), nil
+	return attemptsIn(s.deps.Machine, s.deps.Volume, id), nil
 }
 
-func attemptsIn(v *dlq.Volume, id string) []Attempt {
+func attemptsIn(m *fsm.Machine, v *dlq.Volume, id string) []Attempt {
 	r, ok, err := v.Get(id)
 	if err != nil || !ok {
 		return nil
 	}
+	forgetIfShrunk(m, &r)
 
 	var all []Attempt
 	for _, a := range r.Attempts {

@@ -219,6 +219,8 @@ func (s *Service) takeOver(ctx context.Context, q handOverRequest) (response han
 		if err != nil {
 			return response, fmt.Errorf("take over dead letters: %w", err)
 		}
+		forgetIfShrunk(s.deps.Machine, &r)
+
 		if byEmitter[r.EmitterRef] == nil {
 			emitters = append(emitters, r.EmitterRef)
 		}

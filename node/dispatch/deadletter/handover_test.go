@@ -120,7 +120,7 @@ func (v *volumes) failReplay(node, id string, replays int, response string) {
 }
 
 func (v *volumes) responses(node, id string) (all []string) {
-	for _, a := range attemptsIn(v.volume(node), id) {
+	for _, a := range attemptsIn(v.Machine, v.volume(node), id) {
 		all = append(all, a.Response.For(true))
 	}
 	return all
@@ -136,11 +136,11 @@ func TestResponsesFollowAnEmitterThroughSeveralMoves(t *testing.T) {
 	// n1 is down for the time being.
 	v.work("n3", "n2")
 	require.Equal(t, []string{"before the rebuild"}, v.responses("n3", id))
-	require.True(t, attemptsIn(v.volume("n3"), id)[0].Rebuilt)
+	require.True(t, attemptsIn(v.Machine, v.volume("n3"), id)[0].Rebuilt)
 
 	v.nodes["n1"].handOver.round(t.Context())
 	require.Equal(t, []string{"first", "only in memory", "before the rebuild"}, v.responses("n3", id))
-	require.False(t, attemptsIn(v.volume("n3"), id)[0].Rebuilt)
+	require.False(t, attemptsIn(v.Machine, v.volume("n3"), id)[0].Rebuilt)
 	require.Empty(t, v.volume("n1").Emitters())
 	require.Empty(t, v.volume("n2").Emitters())
 }
@@ -293,7 +293,7 @@ func TestParkedEventsHaveRecordsFromTheSecondLevelUntilTheyAreResolved(t *testin
 	v.Commit(command.Feature{Level: 2})
 	v.work("n1")
 	require.Equal(t, 3, v.volume("n1").Len())
-	require.True(t, attemptsIn(v.volume("n1"), batch.ID)[0].Rebuilt)
+	require.True(t, attemptsIn(v.Machine, v.volume("n1"), batch.ID)[0].Rebuilt)
 
 	var exported bytes.Buffer
 	recordsMethod.Handle(v.Bed, v.nodes["n1"].recordsHere)

@@ -27,6 +27,9 @@ func (k *VolumeKeeper) records(ctx context.Context, e fsm.EmitterInfo) iter.Seq2
 			}
 
 			r, err := rebuiltRecord(k.Reader, &d, e)
+			if d.StuckEvents > 1 {
+				r.BatchEvents = d.StuckEvents
+			}
 			if err != nil && !needed(k.Machine, &r) {
 				continue // It was resolved meanwhile, so the log no longer has to keep its event.
 			}

@@ -38,6 +38,8 @@ const (
 type records struct {
 	IDs   []string `json:"ids"`
 	Lines []byte   `json:"lines"`
+	// More means that the response was cut off, even if erasing responses has then made it shorter than recordsBytes.
+	More bool `json:"more,omitempty"`
 }
 
 // Export writes the records of dead letters or parked batches from their owner's volume, and returns their number. It leaves out
@@ -105,7 +107,7 @@ func (s *Service) exportEvents(ctx context.Context, w io.Writer, owner, channel 
 
 		n += len(got.IDs)
 		ids = slices.DeleteFunc(ids, func(id string) bool { return slices.Contains(got.IDs, id) })
-		if len(got.Lines) < recordsBytes {
+		if len(got.Lines) < recordsBytes && !got.More {
 			break
 		}
 	}
@@ -144,5 +146,11 @@ func (s *Service) recordsHere(ctx context.Context, q recordsRequest) (records, e
 		return q.Channel == "" || e.Channel == q.Channel
 	}
 	found, lines, err := s.deps.Volume.Lines(ctx, q.IDs, inChannel, recordsBytes)
-	return records{IDs: found, Lines: lines}, err
+	if err != nil {
+		return records{}, err
+	}
+
+	out := records{IDs: found, More: len(lines) >= recordsBytes}
+	out.Lines, err = forgetShrunkIn(s.deps.Machine, lines)
+	return out, err
 }

@@ -122,10 +122,10 @@ func (d *volumeWriter) writeParked(ctx context.Context, letters []emit.DeadLette
 
 		if n := len(r.Attempts); n > 0 {
 			failures = append(failures, dlq.Change{
-				ID:              r.ID,
-				AttemptCount:    r.AttemptCount,
-				Attempt:         &r.Attempts[n-1],
-				ForgetResponses: letters[i].Shrunk,
+				ID:           r.ID,
+				AttemptCount: r.AttemptCount,
+				Attempt:      &r.Attempts[n-1],
+				BatchEvents:  r.BatchEvents,
 			})
 		}
 	}
@@ -144,6 +144,7 @@ func record(m *fsm.Machine, l *emit.DeadLetter) dlq.Record {
 		Seq:           l.Seq,
 		Position:      l.Position,
 		BatchID:       l.BatchID,
+		BatchEvents:   l.BatchEvents,
 		Owner:         l.Node,
 		Epoch:         l.Epoch,
 		Class:         l.Class,

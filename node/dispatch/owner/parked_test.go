@@ -40,6 +40,7 @@ func TestAParkedEventHasOneRecordThatBecomesItsDeadLetter(t *testing.T) {
 		return r, all
 	}
 
+	letter.BatchEvents = 2
 	write("first")
 	before, _ := v.Stats()
 	r, responses := write("second")
@@ -49,7 +50,7 @@ func TestAParkedEventHasOneRecordThatBecomesItsDeadLetter(t *testing.T) {
 	require.Equal(t, before.Bytes, after.Bytes, "a further failure doesn't copy the payload")
 
 	// The earlier responses may quote the events that have left the batch.
-	letter.Shrunk = true
+	letter.BatchEvents = 1
 	_, responses = write("third")
 	require.Equal(t, []string{"", "", "third"}, responses)
 
