@@ -178,3 +178,19 @@ func TestAPurgeByKeyTakesDeadLettersAndInvalidEvents(t *testing.T) {
 		require.Equal(t, "r1", left[0].EventID)
 	})
 }
+
+func TestADiscardOfAParkedBatchNamesItsEventsAndThoseThatItLetsThrough(t *testing.T) {
+	withMailer(t, 1, "key", inPairs, func(t *testing.T, m *mailer) {
+		m.parkPair()
+		request := params{"ids": []string{m.parked()[0].ID}, "reason": "hopeless", "dry_run": true}
+		plan := ask[apitype.ActionResult](m.nodes[0], "POST /v1/dlq/discard", request)
+		require.Len(t, plan.Warnings, 1)
+		require.Contains(t, plan.Warnings[0], "2 later events with the same key will be sent at once")
+
+		delete(request, "dry_run")
+		require.Equal(t, plan.Warnings, ask[apitype.ActionResult](m.nodes[0], "POST /v1/dlq/discard", request).Warnings)
+		audited := ask[json.RawMessage](m.nodes[0], "GET /v1/audit?target=event:r1", "")
+		require.Contains(t, string(audited), "event:p1")
+		m.requireFinally("p2,s1", "p3,t1", "x1,x2")
+	})
+}

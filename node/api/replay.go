@@ -88,9 +88,16 @@ func (a deadLetterAPI) discard(r *http.Request, in body[apitype.ActionRequest]) 
 	if prob != nil {
 		return apitype.ActionResult{}, a.reject(r.Context(), action, prob)
 	}
-	return a.resolve(r, action, req.IDs, func(ctx context.Context, action audit.Action) (deadletter.Result, error) {
+
+	var warnings []string
+	out, prob := a.resolve(r, action, req.IDs, func(ctx context.Context, action audit.Action) (deadletter.Result, error) {
+		stuck := slices.DeleteFunc(a.lookUp(req.IDs).open, func(d fsm.FailedDelivery) bool { return d.StuckEvents == 0 })
+		warnings = a.releasedBy(ctx, stuck)
+		action.Targets = append(action.Targets, a.otherMembers(ctx, stuck)...)
 		return a.deps.DeadLetters.Discard(ctx, action, req.IDs, req.DryRun)
 	})
+	out.Warnings = warnings
+	return out, prob
 }
 
 // resolve runs a replay or discard. It catches up first, because the operator may have the ids from another node. do gets

@@ -1,0 +1,53 @@
+package api
+
+import (
+	"context"
+	"slices"
+
+	"penstock/fsm"
+	"penstock/internal/delivery"
+	"penstock/node/audit"
+	"penstock/node/dispatch/deadletter"
+	"penstock/node/storage/logread"
+)
+
+// maxAuditedMembers leaves an audit record enough space for its other targets.
+const maxAuditedMembers = 500
+
+// releasedBy warns of the events that a discard of these stuck batches would let through.
+func (a *backend) releasedBy(ctx context.Context, stuck []fsm.FailedDelivery) (warnings []string) {
+	var emitters []delivery.EmitterRef
+	byEmitter := map[delivery.EmitterRef][]fsm.FailedDelivery{}
+	for _, batch := range stuck {
+		if !slices.Contains(emitters, batch.EmitterRef) {
+			emitters = append(emitters, batch.EmitterRef)
+		}
+		byEmitter[batch.EmitterRef] = append(byEmitter[batch.EmitterRef], batch)
+	}
+
+	// Leave time for the discard itself.
+	ctx, cancel := withHalfTheTime(ctx)
+	defer cancel()
+
+	for _, ref := range emitters {
+		if e, ok := a.deps.Machine.Emitter(ref); ok {
+			warnings = append(warnings, waitingWarnings(&e, a.deps.Pending.WaitingBehind(ctx, &e, byEmitter[ref]))...)
+		}
+	}
+	return warnings
+}
+
+// otherMembers names the events of stuck batches for the audit trail, apart from the first of each, which its id stands for. The
+// record's detail has their number, also if some can't be read.
+func (a *backend) otherMembers(ctx context.Context, stuck []fsm.FailedDelivery) (targets []string) {
+	for i := range stuck {
+		batch := &stuck[i]
+		_ = deadletter.VisitMembers(ctx, a.deps.Machine, a.deps.Reader, batch, nil, func(n logread.Numbered) bool {
+			if e, err := n.Event(); err == nil && n.Seq != batch.Seq && len(targets) < maxAuditedMembers {
+				targets = append(targets, audit.EventTarget(e.ID))
+			}
+			return len(targets) < maxAuditedMembers
+		})
+	}
+	return targets
+}
