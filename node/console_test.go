@@ -429,3 +429,23 @@ func TestAParkedEventIsLabelledAsParkedInTheListAndOnItsPage(t *testing.T) {
 		require.Contains(t, s.visit("event?channel=parked&position="+found.Events[0].Position.String(), nil).html, badge)
 	})
 }
+
+func TestTheEventsPageDiscardsAPendingEventDuringAPause(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, api := startTroubledSite(t)
+		s.logIn("root")
+		_, posts := s.crawl()
+		discard := startingWith(t, "drop?back=event%3Fchannel%3Dparked", posts)
+		reason := url.Values{"reason": {"test"}}
+		require.Equal(t, http.StatusConflict, s.visit(discard, reason).StatusCode)
+
+		address, err := url.Parse(discard)
+		require.NoError(t, err)
+		require.NoError(t, api.PauseEmitter(t.Context(), "parked", address.Query().Get("emitter"), ""))
+
+		withoutPosition := regexp.MustCompile(`&position=[^&]*`).ReplaceAllString(discard, "&position=0")
+		require.Equal(t, http.StatusBadRequest, s.visit(withoutPosition, reason).StatusCode)
+		require.Contains(t, s.visit(discard, reason).html, "The event was discarded")
+		require.Contains(t, s.visit(discard, reason).html, "no longer pending")
+	})
+}

@@ -126,6 +126,7 @@ var routes = map[string]handler{
 	"GET event":   (*visit).event,
 	"POST send":   (*visit).send,
 	"POST resend": (*visit).resend,
+	"POST drop":   (*visit).discardPending,
 
 	"GET channels": (*visit).channels,
 	"GET channel":  (*visit).channel,

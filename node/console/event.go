@@ -40,6 +40,7 @@ type story struct {
 	EmitterURL   string
 	Steps        []step
 	Replay       *action
+	Discard      *action
 	WhileDelayed []action
 }
 
@@ -122,8 +123,63 @@ func (v *visit) story(e apitype.Event, d apitype.Delivery) story {
 	}
 	if d.DelayedID != "" {
 		s.WhileDelayed = v.delayedActions(e.Channel, d.DelayedID)
+	} else if d.State == "pending" {
+		s.Discard = new(v.discardPendingAction(e, d.Emitter))
 	}
 	return s
+}
+
+func (v *visit) discardPendingAction(e apitype.Event, emitter string) action {
+	return action{
+		Label:   "Discard…",
+		URL:     link("drop", "channel", e.Channel, "emitter", emitter, "position", e.Position.String(), "back", v.returnAddress()),
+		Denied:  v.Needs("operator", e.Channel),
+		Command: command("dlq", "discard", e.Channel+"/"+emitter, "--id", e.Position.String()) + " --reason REASON",
+		Class:   "dead",
+		Confirm: "Discard this event",
+		Reason:  true,
+		Help: "Discards only this event, and only for " + emitter + ", which must be paused. " +
+			"Later events with the same key are still sent once you resume it.",
+	}
+}
+
+// discardPending discards one pending event of a paused emitter.
+func (v *visit) discardPending() error {
+	position, err := apitype.ParsePosition(v.Param("position"))
+
+	// Without a position, the purge would take everything.
+	if err != nil || position.IsZero() {
+		return rejection(http.StatusBadRequest, "position: want that of an event")
+	}
+
+	var total apitype.Purged
+	request := apitype.PurgeRequest{PendingSelector: apitype.PendingSelector{Position: position}, Reason: v.field("reason")}
+	for more := true; more; more = request.Cursor != "" {
+		step, err := v.api.Purge(v.ctx, v.Param("channel"), v.Param("emitter"), request)
+		if err != nil {
+			return err
+		}
+
+		total.Discarded += step.Discarded
+		total.Kept += step.Kept
+		total.Warnings = append(total.Warnings, step.Warnings...)
+		request.Cursor = step.Next
+	}
+
+	n := notice{Title: "The event was discarded"}
+	switch {
+	case total.Kept > 0:
+		n = notice{Title: "The event was kept", Text: "Its batch may have been sent, and can lose events only once it is parked. "}
+	case total.Discarded == 0:
+		n = notice{Title: "The event is no longer pending", Tone: "warn"}
+	}
+	for _, warning := range slices.Compact(total.Warnings) {
+		n.Text += capital(humanize.Sentence(warning)) + " "
+	}
+	if n.Text != "" {
+		n.Tone = "warn"
+	}
+	return v.done(eventPage(v.Param("channel"), position), n)
 }
 
 // addOutputs evaluates the transforms only on request, because the page may reload itself.
