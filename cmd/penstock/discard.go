@@ -74,8 +74,12 @@ func (a *app) discardSelected(ctx context.Context, c *client.Client, r apitype.D
 		for _, d := range parts {
 			counts[r.Channel+"/"+d.Emitter] = d.Selected
 		}
-		if isStuck(r.State) {
-			a.notef("The count includes all events of the selected batches, whatever their types.")
+
+		// The warnings are repeated at the end, but by then it is too late to say no.
+		for _, d := range parts {
+			if !a.yes {
+				a.warnAbout(r.Channel+"/"+d.Emitter, d.Warnings)
+			}
 		}
 		if err := a.confirmCounts(ctx, c, "permanently discard", counts); err != nil {
 			return err

@@ -81,9 +81,6 @@ func addSelector(c *cobra.Command, s *apitype.Selector) {
 	}
 }
 
-// isStuck reports whether events in this state are still pending at their emitter, rather than dead letters.
-func isStuck(state string) bool { return state == stateParked || state == stateRetrying }
-
 // selectedEmitters returns the selector's emitter, or else those of its channel that may have selected events.
 func selectedEmitters(ctx context.Context, c *client.Client, s apitype.Selector) ([]string, error) {
 	if s.Emitter != "" {

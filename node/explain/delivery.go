@@ -130,7 +130,7 @@ func (s *Service) explainDead(f found, em fsm.EmitterInfo, d *apitype.Delivery) 
 			d.Next = fmt.Sprintf("unless it has expired (%v after it was due), %s", em.Spec.ExpireAfter, d.Next)
 		}
 	default:
-		d.Next = "it stays poison until you replay or discard it; fix the cause, then run penstock dlq replay --force --id " + l.ID
+		d.Next = "it stays poison until you replay or discard it; fix the cause, then run penstock dlq replay --id " + l.ID
 	}
 	return true
 }

@@ -297,7 +297,7 @@ func TestParkedEventsHaveRecordsFromTheSecondLevelUntilTheyAreResolved(t *testin
 
 	var exported bytes.Buffer
 	recordsMethod.Handle(v.Bed, v.nodes["n1"].recordsHere)
-	n, err := v.nodes["n1"].Export(t.Context(), &exported, "n1", "c", []fsm.FailedDelivery{batch})
+	n, err := v.nodes["n1"].ExportMatches(t.Context(), &exported, "n1", "c", []Match{{FailedDelivery: batch}})
 	require.NoError(t, err)
 	require.Equal(t, 3, n)
 	require.Equal(t, 3, strings.Count(exported.String(), `"state":"parked"`))

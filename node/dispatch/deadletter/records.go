@@ -2,7 +2,6 @@ package deadletter
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -40,41 +39,6 @@ type records struct {
 	Lines []byte   `json:"lines"`
 	// More means that the response was cut off, even if erasing responses has then made it shorter than recordsBytes.
 	More bool `json:"more,omitempty"`
-}
-
-// Export writes the records of dead letters or parked batches from their owner's volume, and returns their number. It leaves out
-// those that were resolved meanwhile. It fails if the owner lacks the record of an open one, as just after a move. channel is
-// that of all the letters, or "" if they are from several.
-func (s *Service) Export(ctx context.Context, w io.Writer, owner, channel string, letters []fsm.FailedDelivery) (int, error) {
-	if owner == "" {
-		return 0, errors.New("an emitter with dead letters has no owner at the moment")
-	}
-
-	// A parked batch has a record for each event, so a request is limited by events.
-	n := 0
-	var events []fsm.FailedDelivery
-	var cursor logread.Cursor
-	for i := range letters {
-		if i > 0 && letters[i].ChannelIndex != letters[i-1].ChannelIndex {
-			cursor = logread.Cursor{}
-		}
-		more, err := s.eventsOf(ctx, &letters[i], &cursor)
-		if err != nil {
-			return n, err
-		}
-
-		events = append(events, more...)
-		if len(events) < recordsPerRequest && i < len(letters)-1 {
-			continue
-		}
-		written, err := s.exportEvents(ctx, w, owner, channel, events)
-		n += written
-		if err != nil {
-			return n, err
-		}
-		events = events[:0]
-	}
-	return n, nil
 }
 
 func (s *Service) eventsOf(ctx context.Context, d *fsm.FailedDelivery, cursor *logread.Cursor) ([]fsm.FailedDelivery, error) {
