@@ -51,14 +51,14 @@ func TestAdviceAboutAStuckBatchNamesItsSize(t *testing.T) {
 	}
 }
 
-func TestAdviceAboutParkedEventsSaysThatItReachesBeyondTheSelection(t *testing.T) {
+func TestAnActionOnAParkedBatchSaysWhatItLeavesOrTakesAlong(t *testing.T) {
 	withMailer(t, 1, "total", inPairs, func(t *testing.T, m *mailer) {
 		m.status.Store(422)
 		m.post("p1", "r2")
 
 		const selection = `"channel":"c","emitter":"mail","type":"p","dry_run":true`
-		require.Contains(t, fmt.Sprint(m.operate("dlq/discard/selected", "{"+selection+"}")["warnings"]), "whole batches")
-		require.Contains(t, fmt.Sprint(m.operate("jobs", `{"kind":"dead_letters",`+selection+"}")["warnings"]), "all of the emitter's parked events")
+		require.EqualValues(t, 1, m.operate("dlq/discard/selected", "{"+selection+"}")["left_parked"])
+		require.EqualValues(t, 1, m.operate("jobs", `{"kind":"dead_letters",`+selection+"}")["along"])
 
 		explained := ask[apitype.Explained](m.nodes[0], "GET /v1/events/r2", "").Events[0]
 		require.Contains(t, explained.Deliveries[1].Next, "a batch of 2 events")
