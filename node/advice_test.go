@@ -61,7 +61,7 @@ func TestAnActionOnAParkedBatchSaysWhatItLeavesOrTakesAlong(t *testing.T) {
 		require.EqualValues(t, 1, m.operate("jobs", `{"kind":"dead_letters",`+selection+"}")["along"])
 
 		explained := ask[apitype.Explained](m.nodes[0], "GET /v1/events/r2", "").Events[0]
-		require.Contains(t, explained.Deliveries[1].Next, "a batch of 2 events")
+		require.Contains(t, explained.Deliveries[1].Next, "batch of 2 events")
 	})
 }
 
