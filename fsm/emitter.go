@@ -3,6 +3,7 @@ package fsm
 import (
 	"reflect"
 	"slices"
+	"sync/atomic"
 
 	"penstock/fsm/internal/wire"
 	"penstock/internal/calendar"
@@ -79,6 +80,9 @@ type emitter struct {
 	retries map[uint64]*retry // by the batch's first sequence number
 	letters []*letterRange    // ascending
 	claims  map[uint64]*claim // replays under way, by sequence number
+
+	// retryOrder is filled by readers. See retriesInOrder.
+	retryOrder atomic.Pointer[[]uint64]
 
 	// These fields are derived from the rows.
 	letterSlots      uint64 // in letters, open and closed

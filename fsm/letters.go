@@ -322,9 +322,6 @@ func (m *Machine) Letters(q LetterQuery) iter.Seq[*FailedDelivery] {
 		var page []FailedDelivery
 		q, more := q, true
 		q.Limit = 2048
-		if q.State == StateParked || q.State == StateRetrying {
-			q.Limit = 65_536 // each page sorts all stuck batches
-		}
 
 		for more {
 			page, q.After, more = m.letterPage(page[:0], q)

@@ -113,7 +113,7 @@ func (s *state) resolveRange(e *emitter, o *command.Outcome, each func(seq uint6
 				return false
 			}
 			if t := e.retries[r.First]; t != nil && e.hasAll(r.First, r.Last) {
-				delete(e.retries, r.First)
+				e.removeRetry(r.First)
 				s.markDirty(t.row)
 			}
 			return len(e.retries) > 0

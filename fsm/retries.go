@@ -1,6 +1,9 @@
 package fsm
 
 import (
+	"maps"
+	"slices"
+
 	"penstock/fsm/command"
 	"penstock/fsm/internal/wire"
 	"penstock/internal/delivery"
@@ -27,6 +30,30 @@ type RetryInfo struct {
 	command.Wait                                 // after the last attempt
 }
 
+func (e *emitter) addRetry(first uint64, t *retry) {
+	e.retries[first] = t
+	e.retryOrder.Store(nil)
+}
+
+// removeRetry keeps the sorted keys until half of them are stale, so that a replay doesn't cause a sort for each batch it finishes.
+func (e *emitter) removeRetry(first uint64) {
+	delete(e.retries, first)
+	if order := e.retryOrder.Load(); order != nil && len(e.retries) <= len(*order)/2 {
+		e.retryOrder.Store(nil)
+	}
+}
+
+// retriesInOrder returns the ascending keys of e.retries, which may include some that have been removed. The read lock is enough.
+func (e *emitter) retriesInOrder() []uint64 {
+	if order := e.retryOrder.Load(); order != nil {
+		return *order
+	}
+
+	order := slices.Sorted(maps.Keys(e.retries))
+	e.retryOrder.Store(&order)
+	return order
+}
+
 // noteAttempt updates the retry state of the batch containing o.First.
 func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
 	found, ok := e.batches.find(o.First)
@@ -37,7 +64,7 @@ func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
 	t := e.retries[found.First]
 	if t == nil {
 		t = &retry{row: rowKey(tableRetry, e.ch.index, e.index, found.First)}
-		e.retries[found.First] = t
+		e.addRetry(found.First, t)
 	}
 	s.markDirty(t.row)
 
@@ -134,7 +161,7 @@ func readRetry(_ *state, e *emitter, id rowID, r *wire.Reader) {
 		}
 	}
 
-	e.retries[id.nums[2]] = t
+	e.addRetry(id.nums[2], t)
 }
 
 func markRetriesDirty(s *state, e *emitter, _ table) {

@@ -99,17 +99,17 @@ func (e *emitter) pendingIn(b Batch) (n int) {
 // stuckLetters iterates in log order over the stuck batches in the given state whose first pending event is above after.
 func (e *emitter) stuckLetters(state string, after uint64) func(func(FailedDelivery) bool) {
 	return func(yield func(FailedDelivery) bool) {
-		straddling, _ := e.batches.find(after)
-
-		var firsts []uint64
-		for first, t := range e.retries {
-			if (first > after || first == straddling.First) && e.stuckState(t) == state {
-				firsts = append(firsts, first)
-			}
+		from := after
+		if straddling, ok := e.batches.find(after); ok {
+			from = straddling.First
 		}
-		slices.Sort(firsts)
 
-		for _, first := range firsts {
+		firsts := e.retriesInOrder()
+		start, _ := slices.BinarySearch(firsts, from)
+		for _, first := range firsts[start:] {
+			if e.stuckState(e.retries[first]) != state {
+				continue
+			}
 			if l, ok := e.stuckLetter(first); ok && l.Seq > after && !yield(l) {
 				return
 			}

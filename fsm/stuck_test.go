@@ -1,10 +1,12 @@
 package fsm
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
@@ -114,4 +116,32 @@ func TestStuckBatchesComeInPages(t *testing.T) {
 		require.Equal(t, seq == 1, more)
 		q.After = after
 	}
+}
+
+// parkEach parks n batches of one event, the newest first.
+func parkEach(r *harness, n int) {
+	c := channelOf("c", fileEmitter("out", 1, anySize, spec.Duration(second)))
+	c.Order = spec.OrderTotal
+	r.putChannel(c)
+	sent := r.send("c", slices.Repeat([]string{""}, n)...)
+	e := r.assignOwner(r.emitter("c", 0))
+
+	for i := n - 1; i >= 0; i-- {
+		seq := uint64(i + 1)
+		wait := command.Wait{Head: event.Position{Index: sent.Index, Ordinal: uint32(i)}, Parked: true}
+		r.report(e, command.Outcome{First: seq, Last: seq, Kind: delivery.Failed, Attempts: 1, At: r.stamp, Class: delivery.ClassTransient, Wait: wait})
+
+		first, _, _ := r.m.FailedDeliveryPage(LetterQuery{WithParked: true, Limit: 1})
+		require.Equal(r.t, seq, first[0].Seq)
+	}
+}
+
+// A list, an export and a job read page by page, so a page that sorted all parked batches would make them quadratic.
+func TestAPageOfParkedBatchesCostsNoMoreWhenManyAreParked(t *testing.T) {
+	allocations := func(parked int) float64 {
+		r := newHarness(t)
+		parkEach(r, parked)
+		return testing.AllocsPerRun(10, func() { r.m.FailedDeliveryPage(LetterQuery{State: StateParked, Limit: 2}) })
+	}
+	require.LessOrEqual(t, allocations(500), allocations(4))
 }
