@@ -449,3 +449,42 @@ func TestTheEventsPageDiscardsAPendingEventDuringAPause(t *testing.T) {
 		require.Contains(t, s.visit(discard, reason).html, "no longer pending")
 	})
 }
+
+func TestTheConsoleSaysThatADiscardOfParkedEventsSendsTheNextOnes(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		s, _ := startTroubledSite(t)
+		s.logIn("root")
+
+		const warning = "the later events of their keys are sent"
+		require.Contains(t, s.visit("dead-letters?state=parked", nil).html, warning)
+		require.NotContains(t, s.visit("dead-letters?state=dead", nil).html, warning)
+	})
+}
+
+func TestTheConsoleSendsInvalidEventsOnlyWhenAskedTo(t *testing.T) {
+	withMailer(t, 1, "none", "", func(t *testing.T, m *mailer) {
+		m.declare(`"types":["p"],"on_invalid":"poison"`, "", m.emitter)
+		m.postKeyed("x1")
+
+		s := &site{running: m.nodes[0], home: "http://" + m.nodes[0].cfg.Node.HTTP + "/console/", browser: bubble.Client(t)}
+		s.browser.Jar, _ = cookiejar.New(nil)
+		s.visit("login", url.Values{"token": {s.token}})
+
+		forms := map[string]string{}
+		for _, form := range postPattern.FindAllStringSubmatch(s.visit("dead-letters?emitter=mail&state=poison", nil).html, -1) {
+			address, err := url.Parse(html.UnescapeString(form[1]))
+			require.NoError(t, err)
+			forms[address.Path+address.Query().Get("force")] = address.String()
+		}
+
+		poisonAfter := func(form string) uint64 {
+			require.Contains(t, forms, form)
+			s.visit(forms[form], url.Values{})
+			time.Sleep(10 * time.Second)
+			return m.ledger("c")[1].Poison
+		}
+		require.EqualValues(t, 1, poisonAfter("try"))
+		require.EqualValues(t, 1, poisonAfter("replay"))
+		require.Zero(t, poisonAfter("replay1"))
+	})
+}

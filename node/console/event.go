@@ -112,8 +112,8 @@ func (v *visit) event() error {
 func (v *visit) story(e apitype.Event, d apitype.Delivery) story {
 	s := story{Delivery: d, EmitterURL: emitterPage(e.Channel, d.Emitter), Steps: v.timeline(e.ExplainedEvent, d)}
 	if d.DeadLetterID != "" {
-		s.Replay = new(v.tryAction("Replay to "+d.Emitter, e.Channel, d.DeadLetterID, d.State, v.returnAddress()))
-		if n, known := v.batchSize(*s.Replay, d.DeadLetterID, d.State); n > 1 {
+		s.Replay = new(v.tryAction("Replay to "+d.Emitter, e.Channel, d.DeadLetterID, v.returnAddress()))
+		if n, known := v.batchSize(*s.Replay, d.DeadLetterID); n > 1 {
 			s.Replay.Label = "Replay a batch of " + humanize.Count(n, "event")
 		} else if !known {
 			s.Replay.Label += ", with any others of its batch"

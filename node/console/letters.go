@@ -98,6 +98,7 @@ type chosenGroup struct {
 	Sends                        uint64 // the events that a replay sends
 	Letters                      apitype.DeadLetterPage
 	Replay, Try, Discard, Export action
+	Force                        *action // only for poison
 }
 
 // Others counts the events that a replay sends only because they share a batch with those of the group.
@@ -184,36 +185,37 @@ func (v *visit) choose(g groupRow) (*chosenGroup, error) {
 	}
 
 	denied := v.Needs("operator", g.Channel)
-	address := func(name string, count uint64) string {
-		return link(name, append(selectorPairs(s), "count", fmt.Sprint(count))...)
-	}
 
-	c.Try = v.tryAction("Test with one", g.Channel, g.Example, g.State, v.returnAddress("group", g.ID))
-	if n, known := v.batchSize(c.Try, g.Example, g.State); n > 1 {
+	c.Try = v.tryAction("Test with one", g.Channel, g.Example, v.returnAddress("group", g.ID))
+	if n, known := v.batchSize(c.Try, g.Example); n > 1 {
 		c.Try.Label += " batch (" + humanize.Count(n, "event") + ")"
 	} else if !known {
 		c.Try.Label += " event or batch"
 	}
 
 	if g.State != "retrying" && denied == "" {
-		c.Sends = v.replaySize(s, g.Events)
+		c.Sends = v.replaySize(replayRequest(s), g.Events)
 	}
 
 	// A replay that sends nothing may still close poison as filtered.
-	c.Replay = action{Label: "Replay " + humanize.Number(c.Sends), URL: address("replay", max(c.Sends, 1)), Denied: denied, Command: replayCommand(s, "")}
+	c.Replay = action{Label: "Replay " + humanize.Number(c.Sends), URL: groupLink(s, "replay", max(c.Sends, 1)), Denied: denied, Command: replayCommand(replayRequest(s))}
+	if g.State == "poison" && denied == "" {
+		c.Force = new(v.forceAction(s, g.Events))
+	}
+
 	c.Discard = action{
 		Label:   "Discard…",
 		Class:   "dead",
 		Confirm: "Discard " + humanize.Count(g.Events, "event"),
 		Reason:  true,
-		URL:     address("discard", g.Events),
+		URL:     groupLink(s, "discard", g.Events),
 		Denied:  denied,
 		Help:    "These events will never be delivered to " + g.Emitter + ". This cannot be undone.",
 		Command: dlqCommand("discard", s, "--reason", "TEXT"),
 	}
 	c.Export = action{
 		Label:   "Export",
-		URL:     address("export", g.Events),
+		URL:     groupLink(s, "export", g.Events),
 		Denied:  cmp.Or(denied, v.Needs("consumer", g.Channel)),
 		Command: dlqCommand("export", s),
 	}
@@ -221,7 +223,31 @@ func (v *visit) choose(g groupRow) (*chosenGroup, error) {
 	if slices.ContainsFunc(c.Letters.DeadLetters, func(d apitype.DeadLetter) bool { return d.Events > 1 }) {
 		c.Discard.Help = "Each batch is discarded whole, including its good events. " + c.Discard.Help
 	}
+	if g.State == "parked" || g.State == "retrying" {
+		c.Discard.Help += " Once they are gone, the later events of their keys are sent. To discard those too, pause the emitter, " +
+			"and use penstock emitter purge with --event-key."
+	}
 	return c, nil
+}
+
+// groupLink returns the address of an action on a group, with the count that its button names. more are further parameters.
+func groupLink(s apitype.Selector, name string, count uint64, more ...string) string {
+	return link(name, slices.Concat(selectorPairs(s), []string{"count", fmt.Sprint(count)}, more)...)
+}
+
+// forceAction returns the button that replays a group of poison including the events that are still invalid.
+func (v *visit) forceAction(s apitype.Selector, events uint64) action {
+	request := replayRequest(s)
+	request.Force = true
+	sends := v.replaySize(request, events)
+
+	return action{
+		Label:   "Force…",
+		Confirm: "Send " + humanize.Count(sends, "event"),
+		URL:     groupLink(s, "replay", max(sends, 1), "force", "1"),
+		Help:    "Also sends the events that are still invalid, which the destination may not expect.",
+		Command: replayCommand(request),
+	}
 }
 
 // dryRunContext returns the context for a dry run. Those of one page share their time.
@@ -234,11 +260,11 @@ func (v *visit) dryRunContext() (context.Context, context.CancelFunc) {
 
 // replaySize returns the number of events that a replay of a group would send. If the dry run fails, that is the group's own
 // number, which is safe because the API rejects a replay that would send more than its button says.
-func (v *visit) replaySize(s apitype.Selector, events uint64) uint64 {
+func (v *visit) replaySize(request apitype.JobRequest, events uint64) uint64 {
 	ctx, cancel := v.dryRunContext()
 	defer cancel()
 
-	preview, err := v.api.PreviewJob(ctx, replayRequest(s))
+	preview, err := v.api.PreviewJob(ctx, request)
 	if err != nil || !preview.Complete {
 		return events
 	}
@@ -246,7 +272,7 @@ func (v *visit) replaySize(s apitype.Selector, events uint64) uint64 {
 }
 
 // batchSize returns the number of events that the button for one dead letter sends. known is false if the dry run has failed.
-func (v *visit) batchSize(button action, id, state string) (events int, known bool) {
+func (v *visit) batchSize(button action, id string) (events int, known bool) {
 	if button.Denied != "" {
 		return 0, true
 	}
@@ -254,7 +280,7 @@ func (v *visit) batchSize(button action, id, state string) (events int, known bo
 	ctx, cancel := v.dryRunContext()
 	defer cancel()
 
-	out, err := v.api.Replay(ctx, apitype.ActionRequest{IDs: []string{id}, Force: state == "poison", DryRun: true})
+	out, err := v.api.Replay(ctx, apitype.ActionRequest{IDs: []string{id}, DryRun: true})
 	if err != nil {
 		return 0, false
 	}
@@ -262,37 +288,29 @@ func (v *visit) batchSize(button action, id, state string) (events int, known bo
 }
 
 func replayRequest(s apitype.Selector) apitype.JobRequest {
-	return apitype.JobRequest{Kind: apitype.JobDeadLetters, Selector: s, Force: s.State == "poison"}
+	return apitype.JobRequest{Kind: apitype.JobDeadLetters, Selector: s}
 }
 
-func replayCommand(s apitype.Selector, rate string) string {
-	if s.State == "poison" {
-		return dlqCommand("replay", s, "--rate", rate, "--force", "--wait")
+func replayCommand(r apitype.JobRequest) string {
+	if r.Force {
+		return dlqCommand("replay", r.Selector, "--rate", r.Rate, "--force", "--wait")
 	}
-	return dlqCommand("replay", s, "--rate", rate, "--wait")
+	return dlqCommand("replay", r.Selector, "--rate", r.Rate, "--wait")
 }
 
 // tryAction returns a button that replays one dead letter and then redirects to the page in back.
-func (v *visit) tryAction(label, channel, id, state, back string) action {
-	a := action{
+func (v *visit) tryAction(label, channel, id, back string) action {
+	return action{
 		Label:   label,
-		URL:     link("try", "id", id, "state", state, "back", back),
+		URL:     link("try", "id", id, "back", back),
 		Denied:  v.Needs("operator", channel),
 		Command: command("dlq", "replay", "--id", id),
 	}
-	if state == "poison" {
-		a.Command += " --force"
-	}
-	return a
 }
 
 func (v *visit) tryOne() error {
-	id, state := v.Param("id"), v.Param("state")
-	out, err := v.api.Replay(v.ctx, apitype.ActionRequest{
-		IDs:    []string{id},
-		Force:  state == "poison",
-		Reason: v.field("reason"),
-	})
+	id := v.Param("id")
+	out, err := v.api.Replay(v.ctx, apitype.ActionRequest{IDs: []string{id}, Reason: v.field("reason")})
 	if err != nil {
 		return err
 	}
@@ -301,7 +319,7 @@ func (v *visit) tryOne() error {
 	n := notice{
 		Text:    strings.Join(out.Warnings, " "),
 		Quoted:  result.Detail,
-		Command: v.tryAction("", "", id, state, "").Command,
+		Command: command("dlq", "replay", "--id", id),
 	}
 
 	subject := "The event"
@@ -341,6 +359,7 @@ func (v *visit) replay() error {
 
 	request := replayRequest(s)
 	request.AtMost = count
+	request.Force = v.Param("force") != ""
 	request.Reason = v.field("reason")
 	if rate := v.field("rate"); rate != "" {
 		request.Rate = rate + "/s"
@@ -354,7 +373,7 @@ func (v *visit) replay() error {
 		Title:   "The replay has started",
 		Tone:    "pending",
 		Text:    humanize.Sentence(strings.Join(job.Warnings, ". ")),
-		Command: replayCommand(s, request.Rate),
+		Command: replayCommand(request),
 	})
 }
 

@@ -21,7 +21,7 @@ func TestAnEventThatWasNotSentIsNotSaidToHaveFailed(t *testing.T) {
 	})
 	session := logIn(c)
 
-	for _, action := range []string{"try?id=a&state=dead", "delayed?id=a&do=send"} {
+	for _, action := range []string{"try?id=a", "delayed?id=a&do=send"} {
 		notice := ask(c, "POST", action, "", session).Cookies()[0]
 		page, err := io.ReadAll(ask(c, "GET", "dead-letters", "", session, notice).Body)
 		require.NoError(t, err)
