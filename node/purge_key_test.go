@@ -73,10 +73,11 @@ func TestAPurgeByKeyTakesOnlyThatKeyOutOfParkedAndWaitingBatches(t *testing.T) {
 				require.Equal(t, "discarded", ask[apitype.ResolvedLetter](m.nodes[0], "GET /v1/dlq/"+before.ID, "").State)
 
 				audited := ask[json.RawMessage](m.nodes[0], "GET /v1/audit?target=event:p2", "")
-				for _, want := range []string{"event:p1", "event:p3", "key p"} {
+				for _, want := range []string{"event:p1", "event:p3", "one order key"} {
 					require.Contains(t, string(audited), want)
 				}
 				require.NotContains(t, string(audited), "event:r1")
+				require.NotContains(t, string(audited), "key p", "the record outlives the person's events")
 
 				m.resendParked()
 				m.requireFinally("r1", "s1", "t1", "x1,x2")
@@ -115,6 +116,7 @@ func TestAPurgeByKeyKeepsABatchThatMayBeOnItsWay(t *testing.T) {
 				time.Sleep(time.Minute)
 
 				m.requirePurge(params{"key": "p"}, 1, 1)
+				require.Contains(t, strings.Join(m.purge(params{"key": "p"}).Warnings, ""), "a resume sends the kept events")
 				m.requireFinally("p1,r1", "s1")
 			})
 		})
@@ -192,5 +194,48 @@ func TestADiscardOfAParkedBatchNamesItsEventsAndThoseThatItLetsThrough(t *testin
 		audited := ask[json.RawMessage](m.nodes[0], "GET /v1/audit?target=event:r1", "")
 		require.Contains(t, string(audited), "event:p1")
 		m.requireFinally("p2,s1", "p3,t1", "x1,x2")
+	})
+}
+
+func TestTheAdviceForAKeyThatAPurgeHasKeptDiscardsIt(t *testing.T) {
+	withMailer(t, 1, "key", inPairs, func(t *testing.T, m *mailer) {
+		m.status.Store(http.StatusServiceUnavailable)
+		m.postKeyed("p1", "r1", "p2", "s1")
+		m.pause()
+		time.Sleep(time.Minute)
+
+		const list = "dlq list c/mail --state retrying --event-key KEY"
+		require.Contains(t, strings.Join(m.purge(params{"key": "p"}).Warnings, ""), list)
+
+		const selection = `{"channel":"c","emitter":"mail","state":"retrying","key":"p","reason":"erasure"}`
+		code, refusal := m.nodes[0].request("POST", "/v1/dlq/discard/selected", "application/json", strings.NewReader(selection))
+		require.Equal(t, http.StatusConflict, code)
+		require.NotContains(t, refusal, "emitter purge", "the purge has just kept this batch")
+
+		kept := ask[apitype.DeadLetterPage](m.nodes[0], "GET /v1/dlq?channel=c&emitter=mail&state=retrying&key=p", "").DeadLetters
+		ask[apitype.ActionResult](m.nodes[0], "POST /v1/dlq/discard", params{"ids": []string{kept[0].ID}, "reason": "erasure"})
+		m.requirePurge(params{"key": "p"}, 0, 0)
+		m.requireFinally("s1")
+	})
+}
+
+func TestACursorOfAPurgeIsOnlyGoodForItsKey(t *testing.T) {
+	withMailer(t, 1, "key", inPairs, func(t *testing.T, m *mailer) {
+		m.parkPair()
+		m.pause()
+
+		counted := m.purge(params{"key": "p", "dry_run": true})
+		m.requireRejectedPurge(`{"key":"r","reason":"never counted","cursor":"`+counted.Start+`"}`, http.StatusBadRequest)
+		m.requireRejectedPurge(`{"position":"0","reason":"names no event"}`, http.StatusBadRequest)
+	})
+}
+
+func TestABulkDiscardOfParkedEventsSaysWhatItLetsThrough(t *testing.T) {
+	withMailer(t, 1, "key", inPairs, func(t *testing.T, m *mailer) {
+		m.parkPair()
+
+		request := params{"channel": "c", "emitter": "mail", "state": "parked", "reason": "hopeless"}
+		done := ask[apitype.Discarded](m.nodes[0], "POST /v1/dlq/discard/selected", request)
+		require.Contains(t, strings.Join(done.Warnings, ""), "2 later events with the same key will be sent at once")
 	})
 }

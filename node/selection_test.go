@@ -161,7 +161,7 @@ func TestABulkDiscardTakesOnlyTheParkedEventsThatItWasAskedFor(t *testing.T) {
 
 		r.post("e paid dan@example.com")
 		out = ask[apitype.Discarded](r.running, "POST "+route, emitter+`"state":"parked","key":"dan@example.com","dry_run":true}`)
-		require.Contains(t, strings.Join(out.Warnings, ""), "lets 1 waiting event")
+		require.Contains(t, strings.Join(out.Warnings, ""), "1 later event with the same key")
 
 		r.respond(http.StatusOK)
 		out = ask[apitype.Discarded](r.running, "POST "+route, emitter+`"state":"parked","key":"dan@example.com"}`)

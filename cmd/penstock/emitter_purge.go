@@ -36,16 +36,6 @@ events remain for that reason, which can happen only if batch.events is above 1.
 	c.Flags().StringVar(&flags.Key, "event-key", "", "only this order key, including its dead letters")
 	c.Flags().StringVar(&flags.Reason, "reason", "", "reason to record in the audit trail (required)")
 	c.Flags().BoolVar(&flags.DryRun, "dry-run", false, "count the selected events without discarding them")
-
-	// An unset variable in a script must not turn a selection into a purge of everything.
-	c.PreRunE = func(cmd *cobra.Command, _ []string) error {
-		for _, name := range []string{"event-key", "type", "since", "until"} {
-			if f := cmd.Flag(name); f.Changed && f.Value.String() == "" {
-				return usageError{fmt.Errorf("--%s: must not be empty", name)}
-			}
-		}
-		return nil
-	}
 	return a.withYesFlag(c)
 }
 
@@ -131,19 +121,11 @@ func (a *app) printPurged(t target, r apitype.PurgeRequest, purged apitype.Purge
 		discarded, kept = "would discard", "would keep"
 	}
 
-	whyKept := "A batch that may have been sent can't change its contents, so it stays whole if it also has other events, unless it is parked. " +
-		"Drop delayed events with `penstock delayed cancel` and the same selection. " +
-		"For others, see \"I sent events by mistake\" in docs/operate/troubleshooting.md."
-	if r.PendingSelector == (apitype.PendingSelector{}) {
-		whyKept = "The last batch also has events that arrived after the count, and may have been sent. " +
-			"To drop all of it, along with every event that has arrived since, pause the emitter and purge again."
-	}
-
 	err := a.printPage(purged, func(p *page) {
 		p.line(bold, fmt.Sprintf("%s: %s %s", t, discarded, humanize.Count(purged.Discarded, "event")))
 		if purged.Kept > 0 {
 			p.line(red, fmt.Sprintf("%s: %s %s, still pending", t, kept, humanize.Count(purged.Kept, "matching event")))
-			p.paragraph("", whyKept)
+			p.paragraph("", whyKept(r.PendingSelector))
 		}
 	})
 	a.warn(purged.Warnings)
@@ -152,4 +134,19 @@ func (a *app) printPurged(t target, r apitype.PurgeRequest, purged apitype.Purge
 		return cmp.Or(err, errReported)
 	}
 	return err
+}
+
+// whyKept explains why a purge leaves matching events, and what to do about them.
+func whyKept(s apitype.PendingSelector) string {
+	switch {
+	case s == apitype.PendingSelector{}:
+		return "The last batch also has events that arrived after the count, and may have been sent. " +
+			"To drop all of it, along with every event that has arrived since, pause the emitter and purge again."
+	case s.Key != "":
+		return "If you are erasing a person's data, leave the emitter paused, " +
+			"and see \"If the purge keeps an event\" in docs/operate/personal-data.md."
+	}
+	return "A batch that may have been sent can't change its contents, so it stays whole if it also has other events, unless it is parked. " +
+		"Drop delayed events with `penstock delayed cancel` and the same selection. " +
+		"For others, see \"I sent events by mistake\" in docs/operate/troubleshooting.md."
 }

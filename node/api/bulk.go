@@ -37,7 +37,8 @@ func (a *backend) bulkStepOf(ctx context.Context, r *http.Request, req apitype.P
 	}
 
 	selection, badSelector := a.selectionOf(selector)
-	e, action, prob := a.emitterOfReason(ctx, r, req.Reason, cmp.Or(malformed, badSelector, checkBulk(req)), actionName)
+	hiddenKey := a.admitKey(r, apitype.Selector{Channel: r.PathValue("channel"), Key: req.Key})
+	e, action, prob := a.emitterOfReason(ctx, r, req.Reason, cmp.Or(malformed, badSelector, checkBulk(req), hiddenKey), actionName)
 	if prob != nil {
 		return bulkStep{}, prob
 	}
@@ -117,6 +118,7 @@ func (s *bulkStep) cursorAt(first uint64) string {
 
 	bounds := fmt.Sprintf(bulkCursorFormat, first, s.Last, s.Selection.Since, s.Selection.Until)
 	request := fmt.Appendf(nil, "%s %s %d %d %s", bounds, s.action.Name, s.emitter.ChannelIndex, s.emitter.EmitterIndex, selectorText(s.selector))
+	request = append(request, s.selector.Key...)
 	return fmt.Sprintf("%s.%x", bounds, crc32.ChecksumIEEE(request))
 }
 

@@ -257,13 +257,17 @@ func (a delayedAPI) cancelSelected(r *http.Request, in body[apitype.CancelSelect
 	}, prob
 }
 
-// selectorText describes a selector for the audit trail.
+// selectorText describes a selector for the audit trail. It leaves out the key itself, which may identify a person, because
+// audit records outlive events.
 func selectorText(s apitype.PendingSelector) string {
 	var parts []string
-	for _, field := range [][2]string{{"type", s.Type}, {"since", s.Since}, {"until", s.Until}, {"key", s.Key}, {"event", s.EventID}} {
+	for _, field := range [][2]string{{"type", s.Type}, {"since", s.Since}, {"until", s.Until}, {"event", s.EventID}} {
 		if field[1] != "" {
 			parts = append(parts, field[0]+" "+field[1])
 		}
+	}
+	if s.Key != "" {
+		parts = append(parts, "one order key")
 	}
 	if !s.Position.IsZero() {
 		parts = append(parts, "position "+s.Position.String())

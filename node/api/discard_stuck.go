@@ -37,6 +37,16 @@ func (a *backend) releasedBy(ctx context.Context, stuck []fsm.FailedDelivery) (w
 	return warnings
 }
 
+// releasedByPlan is releasedBy for a bulk discard.
+func (a *backend) releasedByPlan(ctx context.Context, e *fsm.EmitterInfo, plan *deadletter.DiscardPlan) []string {
+	ctx, cancel := withHalfTheTime(ctx)
+	defer cancel()
+
+	waiting := a.deps.Pending.WaitingBehind(ctx, e, plan.Heads())
+	waiting.Incomplete = waiting.Incomplete || plan.Counts.Remaining > 0
+	return waitingWarnings(e, waiting)
+}
+
 // otherMembers names the events of stuck batches for the audit trail, apart from the first of each, which its id stands for. The
 // record's detail has their number, also if some can't be read.
 func (a *backend) otherMembers(ctx context.Context, stuck []fsm.FailedDelivery) (targets []string) {

@@ -57,6 +57,9 @@ func (a statusAPI) purgeEmitter(r *http.Request, in body[apitype.PurgeRequest]) 
 		return apitype.Purged{}, prob.unsafeToRepeat(purgeAdvice)
 	}
 
+	if result.Kept > 0 && req.Key != "" {
+		warnings = append(warnings, keptKeyWarning(&e))
+	}
 	if result.LeftParked > 0 {
 		warnings = append(warnings, "the same batches have "+humanize.Count(result.LeftParked, "other event")+
 			", still parked; see `penstock dlq "+e.Channel+"/"+e.Emitter+" --state parked`")
@@ -70,6 +73,16 @@ func (a statusAPI) purgeEmitter(r *http.Request, in body[apitype.PurgeRequest]) 
 		Start:     step.cursorAt(0),
 		Warnings:  slices.Concat(warnings, running.warnings(), a.leftByPurge(&step)),
 	}, nil
+}
+
+// keptKeyWarning tells an operator who erases a person's data that some of it is still to be sent.
+func keptKeyWarning(e *fsm.EmitterInfo) string {
+	warning := "this key is not fully purged, and a resume sends the kept events, because a batch that may have been sent can only be discarded whole"
+	if e.Order == spec.OrderNone {
+		return warning
+	}
+	return warning + "; if it is being retried and its other events may go too, find its id with `penstock dlq list " +
+		e.Channel + "/" + e.Emitter + " --state retrying --event-key KEY`, and pass that to `penstock dlq discard --id`"
 }
 
 // pendingUpTo counts the pending events up to last. It subtracts the later ones, of which there are few.

@@ -144,6 +144,8 @@ func TestSelectingByOrderKeyRequiresTheConsumerRole(t *testing.T) {
 		{"viewer", "GET", "/v1/dlq?channel=orders&key=ann", ""},
 		{"viewer", "GET", "/v1/dlq/groups?key=ann", ""},
 		{"operator", "POST", "/v1/dlq/discard/selected", body + `}`},
+		{"operator", "POST", "/v1/emitters/orders/e/purge", `{"key":"ann","dry_run":true}`},
+		{"operator", "POST", "/v1/emitters/orders/e/delayed/cancel", `{"key":"ann","dry_run":true}`},
 		{"operator", "POST", "/v1/jobs", body + `,"kind":"dead_letters"}`},
 		{"operator", "POST", "/v1/jobs", body + `,"kind":"delivered","since":"1h"}`},
 	} {
