@@ -239,3 +239,24 @@ func TestABulkDiscardOfParkedEventsSaysWhatItLetsThrough(t *testing.T) {
 		require.Contains(t, strings.Join(done.Warnings, ""), "2 later events with the same key will be sent at once")
 	})
 }
+
+func TestNoResponseQuotesAnEventThatWasPurgedFromAParkedBatch(t *testing.T) {
+	withMailer(t, 1, "key", inPairs, func(t *testing.T, m *mailer) {
+		m.quotes.Store(true)
+		m.parkPair()
+		requireQuoted := func(want bool) {
+			for _, path := range []string{"dlq/" + m.parked()[0].ID, "dlq/groups", "dlq/export", "events/r1", "events/s1"} {
+				code, response := m.nodes[0].request("GET", "/v1/"+path, "", nil)
+				require.Equal(t, http.StatusOK, code, response)
+				require.Equal(t, want, strings.Contains(response, "P1"), "%s: %s", path, response)
+			}
+		}
+		requireQuoted(true)
+
+		m.pause()
+		m.requirePurge(params{"key": "p"}, 3, 0)
+		m.operate("emitters/c/mail/resume", "{}")
+		time.Sleep(time.Minute)
+		requireQuoted(false)
+	})
+}

@@ -25,6 +25,7 @@ type mailer struct {
 	queues
 	emitter string       // the spec of the webhook
 	status  atomic.Int64 // of the webhook's responses, or hangs
+	quotes  atomic.Bool  // whether a failure repeats the request's body, in capitals
 
 	mu       sync.Mutex
 	received []string // the ids in each request that got a 200
@@ -61,6 +62,9 @@ func (m *mailer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		m.received = append(m.received, strings.NewReplacer(`"`, "", "[", "", "]", "").Replace(string(body)))
 	default:
 		w.WriteHeader(status)
+		if m.quotes.Load() {
+			fmt.Fprintf(w, "cannot take %s", strings.ToUpper(string(body)))
+		}
 	}
 }
 
