@@ -264,3 +264,15 @@ func TestStatusSaysThatParkedEventsAreBeingResent(t *testing.T) {
 		})
 	}
 }
+
+func TestTheAdvisedReplayOfAQueuesDeadLettersWorks(t *testing.T) {
+	withKeyedHook(t, 1, func(t *testing.T, h *keyedHook) {
+		h.declare(`"order":"none"`, `"retry":{"max_attempts":1},`+untransformed)
+		h.operate("channels/c/events", firstOfKey)
+		h.gets(5, firstOfKey) // The worker never responds.
+		time.Sleep(time.Minute)
+
+		require.Equal(t, "penstock dlq replay c/q --error lease --wait", h.findings("dead-letters")[0].Command)
+		require.Equal(t, [3]uint64{1, 0, 0}, h.replay(selecting(apitype.Selector{Emitter: "q", Error: "lease"})))
+	})
+}

@@ -101,7 +101,7 @@ parameters:
   query state: {description: "Without it: dead, poison and parked."}
   query key: {description: "The order key. It requires the consumer role."}
   query type: &type {description: "One type of event, or a prefix such as order.*.", pattern: '^[^*]+(\.\*)?$', maxLength: 512}
-  query error: &error {description: "A status (404), a range (4xx) or a class.", pattern: '^([1-5](xx|[0-9]{2})|transient|rate-limited|permanent|auth|poison)$'}
+  query error: &error {description: "A status (404), a range (4xx) or a class.", pattern: '^([1-5](xx|[0-9]{2})|transient|rate-limited|permanent|auth|poison|lease)$'}
   query fingerprint: &fingerprint {description: The cause of a group., pattern: '^[0-9a-f]{8}$'}
   query since: &since
     description: "The earliest time: RFC 3339, or a duration before now such as 2h."
