@@ -147,8 +147,8 @@ func (s *story) emitter(t *testing.T) {
 	b.comesToShow("The replay is done")
 	s.awaitEmitter(t, "payments", "shipping", func(e apitype.Emitter) bool { return e.Ledger.Delivered == 4 })
 	b.open(s.home + "dead-letters?state=poison")
-	b.click("#group", "Force…")
-	b.click("#group", "Send 2 events")
+	b.press("#group", "Force…")
+	b.click("details[open] form", "Send 2 events")
 	b.comesToShow("The replay is done: 2 delivered")
 }
 
