@@ -222,3 +222,23 @@ func TestAReplayOfParkedEventsIsRefusedAtTheFirstLevel(t *testing.T) {
 		}
 	}, pinnedToFirstLevel)
 }
+
+func TestNoAdviceDuringAnOutageResendsRejectedEvents(t *testing.T) {
+	for _, status := range []int{401, 503} {
+		t.Run(fmt.Sprint(status), func(t *testing.T) {
+			withKeyedHook(t, 1, func(t *testing.T, h *keyedHook) {
+				h.apply(byWho, h.hook("hook"))
+				h.respond(always(422))
+				h.change([]string{"declined"}, 1)
+				require.Equal(t, "penstock dlq replay c/hook --error 422 --wait", h.findings("keys-parked")[0].Command)
+
+				h.respond(always(status))
+				h.change(people(20), 1)
+				time.Sleep(2 * time.Minute)
+				for _, f := range ask[apitype.Status](h.nodes[0], "GET /v1/status", "").Findings {
+					require.NotRegexp(t, "replay|retry", f.Command, f.Kind)
+				}
+			})
+		})
+	}
+}

@@ -33,6 +33,12 @@ func (v *view) adviseReplay(f *apitype.Finding, e *emitter, groups []*deadletter
 		return
 	}
 
+	// While the destination is away, the reader is dealing with that, and might take the command for its remedy.
+	if chosen.Newest.Class.BlamesEvents() && (e.status.Down || v.lacksCredentials(e)) {
+		f.Command = "penstock dlq " + e.String()
+		return
+	}
+
 	// During an upgrade from feature level 1, no job can send parked events.
 	if state == fsm.StateParked && !v.deps.Machine.Allows(command.KindJobStartWith) {
 		f.Command = "penstock dlq replay --id " + chosen.Newest.ID
@@ -49,7 +55,8 @@ func (v *view) adviseReplay(f *apitype.Finding, e *emitter, groups []*deadletter
 		}
 	}
 	if others > 0 {
-		f.Remedy += " The command leaves out " + humanize.Count(others, "event") + " with other causes, which penstock dlq " + e.String() + " shows."
+		f.Remedy += " The command resends the events that failed with " + humanize.Quote(chosen.Newest.Reason, quoted) + ". It leaves out " +
+			humanize.Count(others, "event") + " with other causes, which penstock dlq " + e.String() + " shows."
 	}
 }
 
