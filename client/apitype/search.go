@@ -1,6 +1,9 @@
 package apitype
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // SearchResult is one page of a search of a channel's events. A page may be short or empty although more events match.
 // The search has ended only if Next is zero.
@@ -29,7 +32,7 @@ type SearchResult struct {
 	FilterFailures      int            `json:"filter_failures"`
 	NewestFilterFailure *FilterFailure `json:"newest_filter_failure,omitempty"`
 
-	// Field is set in a search for a field. It covers only this page, so join those of all pages with FieldReport.Add.
+	// Field is set in a search for a field or by a filter. It covers only this page, so join those of all pages with FieldReport.Add.
 	Field *FieldReport `json:"field,omitempty"`
 }
 
@@ -38,6 +41,8 @@ type FieldReport struct {
 	// Compared counts the events whose data was searched, and Present means that one of them has the field, with any value.
 	Compared int  `json:"compared"`
 	Present  bool `json:"present"`
+	// Name is set in a search by a filter, to the last name of the field that all those events lack. It is empty if Present is set.
+	Name string `json:"name,omitempty"`
 	// Similar has a few fields that may have been meant, the likeliest first. It is empty if Present is set.
 	Similar []string `json:"similar,omitempty"`
 }
@@ -52,7 +57,8 @@ func (f *FieldReport) Add(page *SearchResult) {
 		f.Present = f.Present || page.Examined > 0
 	} else {
 		f.Compared += page.Field.Compared
-		f.Present = f.Present || page.Field.Present
+		f.Name = cmp.Or(f.Name, page.Field.Name)
+		f.Present = f.Present || page.Field.Present || (page.Field.Name != "" && page.Field.Name != f.Name)
 		for _, name := range page.Field.Similar {
 			if len(f.Similar) < MaxSimilarFields && !slices.Contains(f.Similar, name) {
 				f.Similar = append(f.Similar, name)
@@ -61,7 +67,7 @@ func (f *FieldReport) Add(page *SearchResult) {
 	}
 
 	if f.Present {
-		f.Similar = nil
+		f.Name, f.Similar = "", nil
 	}
 }
 

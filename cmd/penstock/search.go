@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -249,7 +250,7 @@ func (a *app) reportSearch(found int, channels []string, o client.SearchOptions,
 	if p.Field.Missing() {
 		path, _, _ := strings.Cut(o.Field, "=")
 		return fmt.Errorf("no event has the field %s, among %s searched in %s%s",
-			path, humanize.Count(p.Field.Compared, "event"), where, suggestFields(p.Field.Similar))
+			cmp.Or(path, sanitize(p.Field.Name)), humanize.Count(p.Field.Compared, "event"), where, suggestFields(p.Field.Similar))
 	}
 
 	var reach string

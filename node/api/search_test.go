@@ -375,6 +375,9 @@ func TestASearchSaysWhetherAnyEventHasItsField(t *testing.T) {
 		require.Nil(t, s.search("word=1").Field)
 		require.Equal(t, &apitype.FieldReport{Compared: 5, Present: true}, s.search("field=n%3D99").Field)
 		require.Equal(t, &apitype.FieldReport{Compared: 5, Similar: []string{"n"}}, s.search("field=order.n%3D1").Field)
+
+		require.Equal(t, &apitype.FieldReport{Compared: 5, Name: "N", Similar: []string{"n"}}, s.search("filter=data.N%3D%3D1").Field)
+		require.False(t, s.search("filter=data.n%3D%3D99").Field.Missing())
 		require.False(t, s.search("field=x%3D1&key=nobody").Field.Missing(), "no event was compared")
 
 		// The newest event lacks the field, and so does a page that has only that.

@@ -259,9 +259,13 @@ func (v *visit) missingFieldOf(text string, report apitype.FieldReport) *missing
 	o.SetTerm(text)
 	path, value, _ := strings.Cut(o.Field, "=")
 
-	missing := &missingField{Path: path, Events: uint64(report.Compared)}
+	missing := &missingField{Path: cmp.Or(path, report.Name), Events: uint64(report.Compared)}
 	for _, name := range report.Similar {
-		again := link(v.name, "q", name+"="+value, "channel", v.Param("channel"))
+		term := name + "=" + value
+		if path == "" {
+			term = "has(data." + name + ")"
+		}
+		again := link(v.name, "q", term, "channel", v.Param("channel"))
 		missing.Similar = append(missing.Similar, choice{Label: name, URL: again})
 	}
 	return missing

@@ -18,7 +18,7 @@ const sampledEvents = 32
 // the first event. Otherwise it walks the JSON without decoding it, and only if the text has the field's last name.
 type fieldNames struct {
 	report   apitype.FieldReport
-	wanted   []string // the path, and also without its "data." if it has that
+	wanted   []string // the path, and also without its "data." if it has that; nil in a search by expression
 	lastName []byte
 
 	scanner     jsonscan.Scanner
@@ -46,7 +46,7 @@ func (n *fieldNames) look(e *event.Event) {
 	if err != nil {
 		return
 	}
-	if n.wanted[0] == "data" {
+	if slices.Contains(n.wanted, "data") {
 		n.report.Present = true // It stands for the data as a whole.
 		return
 	}
@@ -61,6 +61,18 @@ func (n *fieldNames) look(e *event.Event) {
 	n.sampling = n.sampling || (len(n.same) == 0 && n.hasLastName(text))
 	n.scanner = jsonscan.Scanner{Text: text}
 	n.walk(n.scanner.Space(0), event.MaxDepth)
+}
+
+// noteVerdict is look for a search by expression. missing is the name of the field for lack of which the event has not matched,
+// or "". The field counts as absent only if that is the same one for all events.
+func (n *fieldNames) noteVerdict(e *event.Event, missing string) {
+	if n.report.Compared == 0 {
+		n.report.Name, n.lastName = missing, []byte(missing)
+	}
+	if missing == "" || missing != n.report.Name {
+		n.report.Present = true
+	}
+	n.look(e)
 }
 
 // hasLastName reports whether the text has the last name as a whole string.
@@ -138,7 +150,9 @@ func (n *fieldNames) noteSimilar(name []byte) {
 
 func (n *fieldNames) result() *apitype.FieldReport {
 	report := n.report
-	if !report.Present {
+	if report.Present {
+		report.Name = ""
+	} else {
 		similar := slices.Concat(n.same, n.alike)
 		report.Similar = similar[:min(len(similar), apitype.MaxSimilarFields)]
 	}

@@ -34,7 +34,7 @@ type page struct {
 	expression      *routing.SearchFilter // nil without a filter
 	states          *explain.States
 	counter         *counter
-	fieldNames      *fieldNames // nil without a field
+	fieldNames      *fieldNames // nil without a field or a filter
 
 	out     apitype.SearchResult
 	listed  []explain.Listed // the events of out whose sequence numbers are known
@@ -59,8 +59,11 @@ func newPage(q Query, states *explain.States, counter *counter) *page {
 		counter: counter,
 		out:     apitype.SearchResult{Events: []apitype.FoundEvent{}},
 	}
-	if q.Field.Path != "" {
+	switch {
+	case q.Field.Path != "":
 		p.fieldNames = newFieldNames(q.Field.Path)
+	case q.Filter != "":
+		p.fieldNames = new(fieldNames)
 	}
 	return p
 }
@@ -126,8 +129,13 @@ func (p *page) match(ctx context.Context, it logread.Item) (e event.Event, resul
 		return e, result, err
 	}
 
-	if result = p.types.Match(expr.NewInput(e)); result.Verdict == expr.Match && p.expression != nil {
-		result, err = p.expression.Match(ctx, e)
+	if result = p.types.Match(expr.NewInput(e)); result.Verdict != expr.Match || p.expression == nil {
+		return e, result, nil
+	}
+
+	result, err = p.expression.Match(ctx, e)
+	if err == nil && q.Field.Path == "" {
+		p.fieldNames.noteVerdict(&e, result.Missing)
 	}
 	return e, result, err
 }
@@ -141,7 +149,7 @@ func (p *page) matchData(ctx context.Context, e *event.Event) (bool, error) {
 	if err := cores.Spend(ctx, len(e.Data)); err != nil {
 		return false, err
 	}
-	if p.fieldNames != nil {
+	if field.Path != "" && p.fieldNames != nil {
 		p.fieldNames.look(e)
 	}
 	if word != "" && !hasWord(e, word) {
