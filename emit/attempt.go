@@ -261,6 +261,8 @@ func (p *push) onFailed(batch *trackedBatch, res Result) {
 	out.Cause = res.Cause
 	out.Reason = res.Reason
 
+	p.excuseMistakeInSpec(batch, out.At)
+	out.Excused = batch.pushed.excused
 	batch.lastFailed = out.At
 	if batch.firstFailed.IsZero() {
 		batch.firstFailed = out.At
@@ -296,6 +298,18 @@ func (p *push) onFailed(batch *trackedBatch, res Result) {
 	p.run.letters.add(batch, delivery.Dead, res.Class, cause, out)
 }
 
+// excuseMistakeInSpec takes the batch's previous failure, and the time since, out of its retry budget if the spec had parked it.
+// Otherwise a single failure after the correction could leave it waiting for an operator. The state machine excuses the same time.
+func (p *push) excuseMistakeInSpec(batch *trackedBatch, now time.Time) {
+	if !batch.pushed.parkedBySpec || !p.cfg.ParksPoison {
+		return
+	}
+
+	// A pause in the meantime is excused already.
+	batch.paused = min(batch.paused+now.Sub(batch.lastFailed), now.Sub(batch.firstFailed))
+	batch.pushed.excused++
+}
+
 // spent returns the reason to give up on the batch, or "" to keep retrying. Failures in earlier Runs count towards the
 // budget, but the batch must also have failed in this one, which may be on another node or have a corrected spec.
 func (p *push) spent(batch *trackedBatch, class delivery.Class) string {
@@ -315,6 +329,7 @@ func (p *push) retryLater(batch *trackedBatch, out Outcome) {
 		out.Fingerprint = p.cfg.FingerprintOf(&out, batch.responseTo(&out))
 		batch.pushed.fingerprint = out.Fingerprint
 	}
+	batch.pushed.parkedBySpec = out.Parked && out.Cause.InSpec()
 
 	// next.At is in the cluster's time, while the schedule uses the local monotonic clock, so carry over only the wait.
 	batch.due = time.Now().Add(next.At.Sub(batch.lastFailed))

@@ -77,6 +77,10 @@ type pushRecord struct {
 
 	fingerprint delivery.Fingerprint // of its last failure, if it is stuck; the history may lack that response
 
+	// parkedBySpec is set while its last failure is a mistake in the spec that has parked it. excused counts the earlier ones.
+	parkedBySpec bool
+	excused      uint32
+
 	// obstacle, if set, is what every attempt of this Run fails with, before it reaches the sink.
 	obstacle *Obstacle
 
@@ -99,7 +103,7 @@ func (batch *trackedBatch) waitsSince() time.Time {
 
 func (batch *trackedBatch) tried(class delivery.Class) Tried {
 	return Tried{
-		Attempts:    batch.attempts,
+		Attempts:    batch.attempts - batch.pushed.excused,
 		FirstFailed: batch.firstFailed,
 		LastFailed:  batch.lastFailed,
 		Class:       class,

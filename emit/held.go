@@ -19,8 +19,8 @@ func (p *push) holdIfLast(batch *trackedBatch, failure delivery.Attempt, parked 
 	batch.pushed.heldAfter = nil
 
 	rejected := delivery.RejectedForGood(failure.Class, failure.Cause)
-	failingFor := spec.Duration(batch.tried(failure.Class).used())
-	exhausted := parked && p.cfg.Emitter.ParkedExhausted(batch.attempts, failingFor, failure.Cause)
+	tried := batch.tried(failure.Class)
+	exhausted := parked && p.cfg.Emitter.ParkedExhausted(tried.Attempts, spec.Duration(tried.used()), failure.Cause)
 	if !rejected && !exhausted {
 		return
 	}

@@ -49,7 +49,7 @@ type Outcome struct {
 	RetryAfter time.Duration
 	// Receive is the Receive.ID that begins a lease, or 0.
 	Receive uint64
-	// Excused is the number of all attempts so far that do not count for the limit. A queue sets it for Failed.
+	// Excused is the number of all attempts so far that do not count for the limit. It is set for Failed.
 	Excused uint32
 	// Head is the position of the first event, and Parked means that the retries are used up. They are set
 	// for Failed if the batch blocks a lane.

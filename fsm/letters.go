@@ -186,6 +186,8 @@ type FailedDelivery struct {
 	StuckEvents int   // pending events of a stuck batch (see stuck.go); 0 for a real dead letter
 	StuckSince  int64 // time of a stuck batch's first failure, like At
 
+	selectedBy uint64 // as in retry
+
 	// Name derives the ids from these.
 	cluster, batch [16]byte
 }
@@ -302,6 +304,8 @@ type LetterQuery struct {
 	Replayable bool
 	// WithParked makes a query without a State return the parked batches too, among the letters and in log order.
 	WithParked bool
+	// Job, if set, adds to those the batches that this job has released, and that are now retrying.
+	Job *Job
 }
 
 // FailedDeliveryPage returns up to q.Limit open dead letters after the cursor, the next cursor, and whether more follow.
@@ -389,7 +393,7 @@ func (s *state) openLetters(e *emitter, q LetterQuery, after uint64) func(func(F
 	}
 	if q.WithParked && q.State == "" && len(e.retries) > 0 {
 		q.WithParked = false
-		return mergeBySeq(s.openLetters(e, q, after), e.stuckLetters(StateParked, after))
+		return mergeBySeq(s.openLetters(e, q, after), e.parkedLetters(q.Job, after))
 	}
 
 	return func(yield func(FailedDelivery) bool) {

@@ -14,6 +14,10 @@ type retry struct {
 	RetryInfo
 	row string
 	id  [16]byte // follows from Head; see stuck.go
+
+	// selectedBy is the creation index of the last job that had selected the batch when it failed again, or 0. A failure changes
+	// the batch's state and cause, so after a restart the job would not recognize it, and would end without it.
+	selectedBy uint64
 }
 
 // RetryInfo summarises the attempts at a batch that is not fully resolved.
@@ -26,7 +30,7 @@ type RetryInfo struct {
 	Reason                  string
 	Fingerprint             delivery.Fingerprint // only of a stuck batch, and only from feature level 2
 	Attempted               bool                 // at-most-once: the only attempt was allowed, so it may have been made
-	Paused                  int64                // nanoseconds for which the emitter was paused since FirstFailed
+	Paused                  int64                // nanoseconds since FirstFailed for which the emitter was paused, or its spec parked the batch
 	command.Wait                                 // after the last attempt
 }
 
@@ -76,6 +80,17 @@ func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
 		return // a retried proposal: every new report has a later time
 	}
 
+	if j := s.jobs.using(e.ref()); j != nil && j.Parked && e.stuckState(t) == StateParked {
+		if d, _ := e.stuckLetter(o.First); j.SelectsLetter(&d) {
+			t.selectedBy = j.index
+		}
+	}
+
+	// The owner excuses the same time, and reports the excused attempt itself (emit/attempt.go).
+	if s.feature >= secondLevel && t.Parked && t.Cause.InSpec() {
+		t.Paused = min(t.Paused+o.At-t.LastFailed, o.At-t.FirstFailed)
+	}
+
 	t.Attempts += o.Attempts
 	if t.FirstFailed == 0 || o.At < t.FirstFailed {
 		t.FirstFailed = o.At
@@ -88,6 +103,9 @@ func (s *state) noteAttempt(e *emitter, o *command.Outcome) {
 	t.Fingerprint = 0
 	if s.feature >= secondLevel && !o.Wait.Head.IsZero() {
 		t.Fingerprint = o.Fingerprint
+	}
+	if t.Fingerprint == 0 {
+		t.selectedBy = 0 // The row has no place for it.
 	}
 }
 
@@ -109,7 +127,8 @@ func (e *emitter) attemptsOf(o *command.Outcome) (attempts uint32) {
 //
 //	key    channel, emitter, first seq
 //	value  attempts n, first failed z, last failed z, class n, status n, reason s, attempted b; if any of the rest is set:
-//	       paused z, command.Wait; with a fingerprint: cause 1, fingerprint n; otherwise, if set: cause 1
+//	       paused z, command.Wait; with a fingerprint: cause 1, fingerprint n, and if set: selected by n;
+//	       without one, if set: cause 1
 func appendRetry(dst []byte, e *emitter, id rowID) ([]byte, bool) {
 	t := e.retries[id.nums[2]]
 	if t == nil {
@@ -128,6 +147,9 @@ func appendRetry(dst []byte, e *emitter, id rowID) ([]byte, bool) {
 	}
 	if t.Fingerprint != 0 {
 		dst = wire.AppendUint(dst, uint64(t.Fingerprint))
+	}
+	if t.selectedBy != 0 {
+		dst = wire.AppendUint(dst, t.selectedBy)
 	}
 	return dst, true
 }
@@ -158,6 +180,11 @@ func readRetry(_ *state, e *emitter, id rowID, r *wire.Reader) {
 		t.Fingerprint = delivery.Fingerprint(r.Uint32())
 		if !t.Cause.Known() || t.Fingerprint == 0 || t.Head.IsZero() {
 			r.Fail("cause %d with fingerprint %s", t.Cause, t.Fingerprint)
+		}
+	}
+	if r.Len() > 0 {
+		if t.selectedBy = r.Uint(); t.selectedBy == 0 {
+			r.Fail("selected by no job")
 		}
 	}
 

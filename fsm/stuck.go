@@ -43,7 +43,7 @@ func (e *emitter) exhausted(t *retry) bool {
 	if e.stuckState(t) != StateParked || delivery.RejectedForGood(t.Class, t.Cause) {
 		return false
 	}
-	return e.spec.ParkedExhausted(t.Attempts, spec.Duration(t.LastFailed-t.FirstFailed-t.Paused), t.Cause)
+	return e.spec.ParkedExhausted(t.Attempts-t.Excused, spec.Duration(t.LastFailed-t.FirstFailed-t.Paused), t.Cause)
 }
 
 // stuckLetter describes the batch that contains seq, if it is stuck.
@@ -75,6 +75,7 @@ func (e *emitter) stuckLetter(seq uint64) (FailedDelivery, bool) {
 		Owner:       e.owner,
 		Fingerprint: cmp.Or(t.Fingerprint, delivery.StatusFingerprint(t.Class, t.Status)),
 		StuckSince:  t.FirstFailed,
+		selectedBy:  t.selectedBy,
 	}
 	l.StuckEvents = e.pendingIn(c)
 	return l, true
@@ -98,6 +99,17 @@ func (e *emitter) pendingIn(b Batch) (n int) {
 
 // stuckLetters iterates in log order over the stuck batches in the given state whose first pending event is above after.
 func (e *emitter) stuckLetters(state string, after uint64) func(func(FailedDelivery) bool) {
+	return e.stuckLettersWhere(after, func(t *retry) bool { return e.stuckState(t) == state })
+}
+
+// parkedLetters is stuckLetters for the parked batches. It adds those that were parked until job released them. job may be nil.
+func (e *emitter) parkedLetters(job *Job, after uint64) func(func(FailedDelivery) bool) {
+	return e.stuckLettersWhere(after, func(t *retry) bool {
+		return e.stuckState(t) == StateParked || (job != nil && job.is(t.selectedBy))
+	})
+}
+
+func (e *emitter) stuckLettersWhere(after uint64, wanted func(*retry) bool) func(func(FailedDelivery) bool) {
 	return func(yield func(FailedDelivery) bool) {
 		from := after
 		if straddling, ok := e.batches.find(after); ok {
@@ -107,7 +119,7 @@ func (e *emitter) stuckLetters(state string, after uint64) func(func(FailedDeliv
 		firsts := e.retriesInOrder()
 		start, _ := slices.BinarySearch(firsts, from)
 		for _, first := range firsts[start:] {
-			if e.stuckState(e.retries[first]) != state {
+			if t := e.retries[first]; t == nil || !wanted(t) {
 				continue
 			}
 			if l, ok := e.stuckLetter(first); ok && l.Seq > after && !yield(l) {

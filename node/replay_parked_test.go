@@ -170,8 +170,6 @@ func TestAReplayMakesAQueueOfferAParkedEventInItsPlace(t *testing.T) {
 }
 
 func TestPoisonNeedsForceOnlyIfItIsInvalidOrOvertaken(t *testing.T) {
-	const failsForOne = `"filter":"10 / (data.n - 1) != 0"`
-
 	for order, overtaken := range map[string]uint64{byWho + `,"on_key_failure":"skip"`: 1, `"order":"none"`: 0} {
 		t.Run(order, func(t *testing.T) {
 			withKeyedHook(t, 1, func(t *testing.T, h *keyedHook) {

@@ -38,8 +38,8 @@ type Wait struct {
 	Parked bool // its retries are used up
 	// Receive is the id of the receive that has begun a lease, until a worker changes that. Otherwise it is 0.
 	Receive uint64
-	// Excused is the number of all receives so far that do not count for the limit, because an earlier event of the key
-	// was not done.
+	// Excused is the number of all attempts so far that do not count for the limit: receives while an earlier event of the key
+	// was not done, and attempts that the spec has stopped.
 	Excused uint32
 }
 

@@ -224,7 +224,7 @@ func explainDelayed(em fsm.EmitterInfo, id pending.ID, due int64, d *apitype.Del
 // an open breaker or busy slots.
 func (s *Service) explainRetry(f found, em fsm.EmitterInfo, run fsm.Batch, r fsm.RetryInfo, d *apitype.Delivery) {
 	tried := emit.Tried{
-		Attempts:    r.Attempts,
+		Attempts:    r.Attempts - r.Excused,
 		FirstFailed: time.Unix(0, r.FirstFailed),
 		LastFailed:  time.Unix(0, r.LastFailed),
 		Class:       r.Class,

@@ -9,6 +9,7 @@ import (
 	"penstock/emit"
 	"penstock/emit/replay"
 	"penstock/fsm"
+	"penstock/internal/expr"
 	"penstock/internal/loop"
 	"penstock/internal/spec"
 	"penstock/node/dispatch/deadletter"
@@ -26,12 +27,18 @@ func (r *letterReader) readParked(ctx context.Context, d *fsm.FailedDelivery) er
 	}
 
 	var members []emit.Delivery
-	var selected uint64
+	var selected, dropped uint64
 	var unreadable error
 	err := deadletter.VisitMembers(ctx, r.Machine, r.Reader, d, &r.lastParked, func(n logread.Numbered) bool {
 		var it item
 		if it, unreadable = deadletter.LoggedOf(n.Item, n.Seq); unreadable != nil {
 			return false
+		}
+
+		var drops bool
+		if drops, unreadable = r.correctedFilterDrops(ctx, it); drops || unreadable != nil {
+			dropped++
+			return unreadable == nil
 		}
 
 		members = append(members, emit.Delivery{Seq: it.Seq, Position: it.Position, OrderKey: it.OrderKey})
@@ -45,16 +52,29 @@ func (r *letterReader) readParked(ctx context.Context, d *fsm.FailedDelivery) er
 	}
 
 	if selected == 0 {
-		r.cutter.skip(d.Seq, uint64(len(members)))
+		r.cutter.skip(d.Seq, uint64(len(members))+dropped)
 		return nil
 	}
 
 	open := r.cutter.open
 	open.parked = true
+	open.results.Skipped += dropped
 	open.along = uint64(len(members)) - selected
 	open.batch = emit.Batch{ID: d.ID, First: d.Seq, Last: members[len(members)-1].Seq, Deliveries: members}
 	r.cutter.cut(d.Seq + 1)
 	return nil
+}
+
+// correctedFilterDrops reports whether the emitter will resolve a parked event as filtered. Afterwards, the state couldn't tell
+// that from a delivery.
+func (r *letterReader) correctedFilterDrops(ctx context.Context, it item) (bool, error) {
+	if _, failed := r.Machine.Excluded(r.job.EmitterRef, fsm.Batch{First: it.Seq, Last: it.Seq}); len(failed) == 0 {
+		return false, nil
+	}
+
+	emitter, _ := r.Machine.Emitter(r.job.EmitterRef)
+	result, err := r.gate.Again(ctx, &emitter.Spec, it.Event, it.Accepted)
+	return err == nil && result.Verdict == expr.NoMatch, err
 }
 
 // parkedSupplier is the replay.Supplier of a parked batch. The emitter commits what becomes of the batch, so the step reads
