@@ -62,6 +62,8 @@ type batchSteps interface {
 type operatorActions interface {
 	// withdraw removes and returns the matching batches that wait for a further attempt. Running ones are not among them.
 	withdraw(match func(*trackedBatch) bool) []*trackedBatch
+	// withdrawOne is withdraw for one batch, and reports whether it was waiting. A job may call it for tens of thousands.
+	withdrawOne(batch *trackedBatch) bool
 	// retryNow takes back a withdrawn batch, whose operator waits for its attempt.
 	retryNow(batch *trackedBatch)
 	// released follows enter for a batch whose delay an operator has ended. The operator waits for batch.respond.

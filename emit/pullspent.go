@@ -184,6 +184,14 @@ func (p *pull) withdraw(match func(*trackedBatch) bool) (withdrawn []*trackedBat
 	return withdrawn
 }
 
+func (p *pull) withdrawOne(batch *trackedBatch) bool {
+	if i := slices.Index(p.parkedList, batch); i >= 0 {
+		p.parkedList = slices.Delete(p.parkedList, i, i+1)
+		return true
+	}
+	return len(p.withdraw(func(waiting *trackedBatch) bool { return waiting == batch })) > 0
+}
+
 func (p *pull) retryNow(batch *trackedBatch) { p.toUnpark.push(batch) }
 
 func (p *pull) retryAll(time.Time) (stuck int) {

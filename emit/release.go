@@ -3,7 +3,6 @@ package emit
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"penstock/emit/target"
@@ -73,7 +72,7 @@ func (c *Control) inLoop(ctx context.Context, f func(*runner) bool) bool {
 // release reports whether the batch that contains seq was waiting, and so has become due. A queue responds on offered.
 func (r *runner) release(seq uint64, request *release, offered chan<- ReplayStatus) bool {
 	batch := r.find(seq)
-	if r.stuck[batch] == notStuck || r.stop.stopping || !r.withdrawOne(batch) {
+	if r.stuck[batch] == notStuck || r.stop.stopping || !r.mode.withdrawOne(batch) {
 		return false
 	}
 
@@ -106,7 +105,7 @@ func (r *runner) takeBack(request *release) bool {
 	if batch.phase == phaseFinished {
 		return true
 	}
-	if !r.withdrawOne(batch) {
+	if !r.mode.withdrawOne(batch) {
 		return false
 	}
 
@@ -118,18 +117,6 @@ func (r *runner) takeBack(request *release) bool {
 	batch.pushed.release = nil
 	p.schedule.add(batch, time.Now())
 	return true
-}
-
-// withdrawOne takes a batch out of the schedule, and reports whether it was there.
-func (r *runner) withdrawOne(batch *trackedBatch) bool {
-	// A job may release tens of thousands of held batches, so don't filter all queues for each.
-	if p, pushes := r.mode.(*push); pushes {
-		if i := slices.Index(p.schedule.held.all(), batch); i >= 0 {
-			p.schedule.held.take(i)
-			return true
-		}
-	}
-	return len(r.mode.withdraw(func(queued *trackedBatch) bool { return queued == batch })) > 0
 }
 
 // endRelease gives an attempt to the job that waits for it, if there is one.

@@ -61,6 +61,22 @@ func (s *schedule) remove(match func(*trackedBatch) bool) (removed []*trackedBat
 	return removed
 }
 
+// removeOne is remove for one batch, and reports whether it was there. It doesn't rebuild the heap.
+func (s *schedule) removeOne(batch *trackedBatch) bool {
+	for _, queue := range []*fifo[*trackedBatch]{&s.held, &s.retries} {
+		if i := slices.Index(queue.all(), batch); i >= 0 {
+			queue.take(i)
+			return true
+		}
+	}
+
+	i := slices.Index(s.notDue, batch)
+	if i >= 0 {
+		heap.Remove(&s.notDue, i)
+	}
+	return i >= 0
+}
+
 // add puts the batch into the appropriate queue.
 func (s *schedule) add(batch *trackedBatch, now time.Time) {
 	switch held := batch.pushed.heldAfter != nil; {

@@ -199,7 +199,7 @@ func (r *runner) retryNow(seq uint64, response chan<- ReplayStatus) {
 	}
 
 	// Take the batch out of the schedule, so that it isn't sent twice. If it isn't there, an attempt is already running or requested.
-	if !r.withdrawOne(batch) {
+	if !r.mode.withdrawOne(batch) {
 		response <- ReplayStatus{State: ReplayInProgress}
 		return
 	}

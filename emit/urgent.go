@@ -10,6 +10,8 @@ func (p *push) withdraw(match func(*trackedBatch) bool) []*trackedBatch {
 	return p.schedule.remove(match)
 }
 
+func (p *push) withdrawOne(batch *trackedBatch) bool { return p.schedule.removeOne(batch) }
+
 func (p *push) retryNow(batch *trackedBatch) { p.requested.push(batch) }
 
 // startRequested gives free slots to the attempts that operators have asked for.
