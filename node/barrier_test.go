@@ -162,3 +162,57 @@ func TestAQueueOffersNoNewEventBeforeItsBacklogIsAcknowledged(t *testing.T) {
 		q.gets(30, after)
 	})
 }
+
+func TestABarrierBehindAPausedEmitterSaysSoAndOpensAfterAResumeOrAPurge(t *testing.T) {
+	for verb, want := range map[string][]int{"resume": {0, 1}, "purge": {1}} {
+		t.Run(verb, func(t *testing.T) {
+			withKeyedHook(t, 3, func(t *testing.T, h *keyedHook) {
+				h.apply(byWho, h.hook("old"))
+				h.operate("emitters/c/old/pause", apitype.ReasonRequest{})
+				h.change(people(1), 0)
+				h.apply(byWho, h.hook("old", drains), h.hook("new"))
+				h.change(people(1), 1)
+				time.Sleep(10 * time.Minute)
+
+				require.Empty(t, h.got("p0"))
+				require.Equal(t, "penstock emitter resume c/old", h.findings("awaits-backlog")[0].Command)
+
+				h.operate("emitters/c/old/"+verb, apitype.ReasonRequest{Reason: "test"})
+				time.Sleep(10 * time.Second)
+				require.Equal(t, want, h.got("p0"))
+			})
+		})
+	}
+}
+
+func TestABarrierOpensWhenTheBacklogExpires(t *testing.T) {
+	withKeyedHook(t, 1, func(t *testing.T, h *keyedHook) {
+		const expires = `"expire_after":"5m"`
+		h.respond(func(c change) int { return map[bool]int{true: 503, false: 200}[c.N == 0] })
+		h.apply(byWho, h.hook("old", expires))
+		h.change(people(1), 0)
+		h.apply(byWho, h.hook("old", expires, drains), h.hook("new"))
+		h.change(people(1), 1)
+
+		time.Sleep(10 * time.Minute)
+		require.Equal(t, []int{1}, h.got("p0"))
+	})
+}
+
+func TestAQueueThatReplacesAnotherWaitsForItsWorkers(t *testing.T) {
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		const before, after, keyed = `{"a":1,"b":2}`, `{"a":1,"b":3}`, `"order":"key","key_from":["/a"]`
+		q.declare(keyed, untransformed)
+		q.operate("channels/c/events", before)
+		q.declare(keyed, drains+","+untransformed, `{"name":"next","kind":"queue","queue":{"name":"next"}}`)
+		q.operate("channels/c/events", after)
+
+		q.on("next").gets(30)
+		time.Sleep(10 * time.Second)
+		require.Contains(t, (&keyedHook{queues: q}).findings("awaits-backlog")[0].Remedy, "workers")
+
+		q.ack(q.gets(30, before)...)
+		time.Sleep(time.Second)
+		q.on("next").gets(30, after)
+	})
+}

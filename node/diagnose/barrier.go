@@ -32,10 +32,19 @@ func (v *view) barrierDelay(e *emitter, b fsm.Barrier) delay {
 		d.remedy += " If it never will, purge " + awaited + " or remove it."
 	}
 
-	if _, parked := v.deps.Machine.Parked(b.AwaitedRef); parked > 0 {
+	info, _ := v.deps.Machine.Emitter(b.AwaitedRef)
+	_, parked := v.deps.Machine.Parked(b.AwaitedRef)
+	switch {
+	case info.Paused:
+		d.cause += ", and is paused"
+		d.remedy = "Resume " + awaited + ", or purge the events that it should not send."
+		d.command = "penstock emitter resume " + awaited
+	case parked > 0:
 		d.cause += ", and has " + humanize.Count(parked, "parked event")
 		d.remedy = "Replay or discard the parked events, because they now hold up every key."
 		d.command = "penstock dlq " + awaited
+	case info.Spec.Queue != nil:
+		d.remedy = "Keep workers on the queue " + info.Spec.Queue.Name + " until they have finished that backlog, or purge it."
 	}
 	return d
 }
