@@ -501,11 +501,7 @@ func (r *channelRestore) copyDeliveries(ctx context.Context, old *salvage.Channe
 		Moment: fmt.Sprintf("index %d at %s", report.Index, report.At.Format(time.RFC3339Nano)),
 		Spec:   restored.Canonical(),
 		Total:  report.Total,
-	}
-	for _, e := range old.Emitters {
-		if e.Paused {
-			request.Paused = append(request.Paused, e.Emitter)
-		}
+		Paused: old.ToPause(),
 	}
 
 	progress, err := r.begin(ctx, request)
@@ -633,7 +629,7 @@ func (r *channelRestore) stateWarnings(ctx context.Context, old *salvage.Channel
 			warnings = append(warnings, fmt.Sprintf(emitterPausedWarning, e.Emitter))
 		}
 	}
-	return append(warnings, drainWarnings(old)...), nil
+	return append(warnings, changeWarnings(old)...), nil
 }
 
 const (
@@ -646,16 +642,24 @@ func plannedWarnings(old *salvage.Channel) (warnings []string) {
 	for _, source := range old.Spec.Sources {
 		warnings = append(warnings, fmt.Sprintf(sourcePausedWarning, source.Name))
 	}
-	for _, e := range old.Emitters {
-		if e.Paused {
-			warnings = append(warnings, fmt.Sprintf(emitterPausedWarning, e.Emitter))
-		}
+	for _, name := range old.ToPause() {
+		warnings = append(warnings, fmt.Sprintf(emitterPausedWarning, name))
 	}
-	return append(warnings, drainWarnings(old)...)
+	return append(warnings, changeWarnings(old)...)
 }
 
-func drainWarnings(old *salvage.Channel) (warnings []string) {
-	_, undrained := old.RestoredSpec()
+// changeWarnings describes the changes that the channel was in the middle of, and that a restore can't continue.
+func changeWarnings(old *salvage.Channel) (warnings []string) {
+	restored, undrained := old.RestoredSpec()
+	if restored.Order != old.Spec.Order {
+		warnings = append(warnings, "the backlog has events from before a change of the order keys, so it needs order: total, "+
+			"which sends one batch at a time; apply your file to order by key again")
+	}
+	for _, b := range old.Successors() {
+		warnings = append(warnings, fmt.Sprintf("emitter %s replaces %s, so to keep the order, it must be paused until %[2]s has no pending events",
+			b.Emitter, b.Awaited))
+	}
+
 	for _, name := range undrained {
 		warnings = append(warnings, fmt.Sprintf("emitter %s was draining, but cannot drain during a restore; apply your file to drain it again", name))
 	}

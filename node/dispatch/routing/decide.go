@@ -121,7 +121,7 @@ func (t *turn) decideGroup(ctx context.Context, group []*emitterFilter) {
 		invalid := n.Request.Envelope(n.I).Flags&event.FlagPoison != 0
 		for _, x := range active {
 			// Stopping inside an event divides the group, so it is the last resort.
-			t.decideEvent(x, in, e.Addressees(), invalid)
+			t.decideEvent(x, in, &e, invalid)
 			if time.Since(t.began) >= 2*turnTime || ctx.Err() != nil {
 				return false
 			}
@@ -140,13 +140,14 @@ func (t *turn) decideGroup(ctx context.Context, group []*emitterFilter) {
 }
 
 // decideEvent adds the verdict for the emitter's next event.
-func (t *turn) decideEvent(x *tally, in *expr.Input, to event.Addressees, invalid bool) {
+func (t *turn) decideEvent(x *tally, in *expr.Input, e *event.Event, invalid bool) {
 	f, v := x.filter, &x.verdicts
 	v.Last++
 	f.served = t.began
 
 	s := &f.selector
-	switch {
+	switch to := e.Addressees(); {
+	case to != "" && e.AwaitsFilter(f.Emitter):
 	case to.Includes(f.Emitter):
 		s = &f.addressed
 	case to != "":

@@ -17,6 +17,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/deferral"
+	"penstock/internal/expr"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
 	"penstock/node/storage/logread"
@@ -209,4 +210,23 @@ func TestAFilterNeverJudgesThePlaceholderOfAPendingEvent(t *testing.T) {
 	runRound(t, r)
 	require.EqualValues(t, 1, b.Emitter("c", "e0").DecidedSeq)
 	require.Zero(t, b.Emitter("c", "e0").Filtered)
+}
+
+func TestOnlyTheNamedFiltersJudgeARestoredCopy(t *testing.T) {
+	r, b := routerWith(t, failing, failing)
+	e := testbed.Event("a")
+	e.SetOwn(event.ExtensionQueue, event.AddressedTo("e0", "e1"))
+	e.SetOwn(event.ExtensionUnfiltered, "e0")
+	b.Commit(b.RequestOf("c", e))
+	runRound(t, r)
+
+	for name, want := range map[string]expr.Verdict{"e0": expr.Failed, "e1": expr.Match} {
+		emitter := b.Emitter("c", name)
+		_, failed := b.Machine.Excluded(emitter.EmitterRef, fsm.Batch{First: 1, Last: 1})
+		require.Equal(t, want == expr.Failed, len(failed) > 0, name)
+
+		again, err := NewWorkers().Gate(b.Machine, emitter.EmitterRef).Again(t.Context(), &emitter.Spec, e, 0)
+		require.NoError(t, err)
+		require.Equal(t, want, again.Verdict, name)
+	}
 }

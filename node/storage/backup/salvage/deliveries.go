@@ -39,6 +39,8 @@ type Delivery struct {
 	seq   uint64
 	item  logread.Item
 	event event.Event
+	// unfiltered means that the emitter's filter has to judge the copy, because it has failed for the original.
+	unfiltered bool
 }
 
 // Pending visits the pending deliveries in the order of their events, and those of one event in the order of the emitters.
@@ -52,7 +54,7 @@ func (c *Channel) Pending(ctx context.Context, visit func(Delivery) error) error
 
 		for i := range c.Emitters {
 			d := Delivery{Emitter: &c.Emitters[i], seq: n.Seq, item: n.Item, event: e}
-			if d.Fate, err = c.fateOf(d, n.Seq, &filters[i]); err != nil {
+			if d.Fate, err = c.fateOf(&d, &filters[i]); err != nil {
 				return fmt.Errorf("emitter %s: %w", d.Emitter.Emitter, err)
 			}
 			if d.Fate == unwanted {
@@ -98,54 +100,49 @@ func (c *Channel) nextRun(runs []fsm.Batch, from uint64) (first fsm.Batch, found
 	return first, found
 }
 
-// fateOf decides as the emitter's owner would have.
-func (c *Channel) fateOf(d Delivery, seq uint64, s *selector) (Fate, error) {
+// fateOf decides as the emitter's owner would have. It also sets d.unfiltered.
+func (c *Channel) fateOf(d *Delivery, s *selector) (Fate, error) {
 	e := d.Emitter
 	addressees := d.event.Addressees()
-	if seq <= e.StartSeq || c.machine.Resolved(e.EmitterRef, seq) || addressees.Excludes(e.Emitter) {
+	if d.seq <= e.StartSeq || c.machine.Resolved(e.EmitterRef, d.seq) || addressees.Excludes(e.Emitter) {
 		return unwanted, nil
+	}
+
+	alone := fsm.Batch{First: d.seq, Last: d.seq}
+	_, failedVerdicts := c.machine.Excluded(e.EmitterRef, alone)
+	failed := len(failedVerdicts) > 0
+	holdsKey := e.Parking.Holds(alone, d.seq, d.item.Request.Envelope(d.item.I).OrderKey)
+	if failed && !holdsKey {
+		return Poison, nil
 	}
 
 	// The filter must decide now, because a copy bypasses it.
-	if seq > e.DecidedSeq && addressees == "" {
-		if fate, err := c.fateByFilter(d, seq, s); err != nil || fate != Restored {
-			return fate, err
+	isFiltered := addressees == "" || d.event.AwaitsFilter(e.Emitter)
+	if isFiltered && (d.seq > e.DecidedSeq || failed) {
+		selection := c.machine.SelectionOf(e.EmitterRef, d.seq)
+		if failed {
+			selection = spec.Selection{Types: e.Spec.Types, Filter: e.Spec.Filter} // It may have been corrected.
 		}
-	}
-	return c.fateOfSelected(d, seq), nil
-}
+		if selection.Draining {
+			return unwanted, nil
+		}
 
-// fateByFilter decides an event that had no verdict yet. It returns Restored if the emitter selects the event.
-func (c *Channel) fateByFilter(d Delivery, seq uint64, s *selector) (Fate, error) {
-	selection := c.machine.SelectionOf(d.Emitter.EmitterRef, seq)
-	if selection.Draining {
-		return unwanted, nil
+		verdict, err := s.decide(selection, d.event)
+		if err != nil || (verdict == expr.NoMatch && !d.invalid()) {
+			return unwanted, err
+		}
+		d.unfiltered = verdict == expr.Failed
 	}
 
-	verdict, err := s.decide(selection, d.event)
-	if err != nil {
-		return unwanted, err
-	}
-	if verdict == expr.Failed {
+	// An event that holds its key is restored, and parks again. But a draining emitter is restored without its filter.
+	if d.invalid() || (d.unfiltered && (!holdsKey || e.Spec.Draining)) {
 		return Poison, nil
 	}
-	if verdict != expr.Match && !d.invalid() {
-		return unwanted, nil
+
+	if _, tried := c.machine.Retry(e.EmitterRef, d.seq); tried && e.Semantics == spec.AtMostOnce {
+		return Attempted, nil
 	}
 	return Restored, nil
-}
-
-// fateOfSelected decides an event that the emitter has selected.
-func (c *Channel) fateOfSelected(d Delivery, seq uint64) Fate {
-	e := d.Emitter
-	_, failed := c.machine.Excluded(e.EmitterRef, fsm.Batch{First: seq, Last: seq})
-	if d.invalid() || slices.Contains(failed, seq) {
-		return Poison
-	}
-	if _, tried := c.machine.Retry(e.EmitterRef, seq); tried && e.Semantics == spec.AtMostOnce {
-		return Attempted
-	}
-	return Restored
 }
 
 func (d Delivery) invalid() bool {
@@ -172,36 +169,43 @@ func (s *selector) decide(selection spec.Selection, e event.Event) (expr.Verdict
 // Copies visits each event that has a delivery to restore, in order. One copy serves all of its emitters, so the restored
 // backlog is no larger than the original.
 func (c *Channel) Copies(ctx context.Context, visit func(apitype.RestoredEvent) error) error {
-	var current apitype.RestoredEvent
-	var currentSeq uint64
+	var ofEvent []Delivery
 
 	err := c.Pending(ctx, func(d Delivery) error {
 		if d.Fate != Restored {
 			return nil
 		}
-		if d.seq == currentSeq {
-			current.Emitters = append(current.Emitters, d.Emitter.Emitter)
-			return nil
-		}
 
-		if currentSeq != 0 {
-			if err := visit(current); err != nil {
+		if len(ofEvent) > 0 && ofEvent[0].seq != d.seq {
+			if err := visit(c.encode(ofEvent)); err != nil {
 				return err
 			}
+			ofEvent = ofEvent[:0]
 		}
-		current = c.encode(d)
-		currentSeq = d.seq
+		ofEvent = append(ofEvent, d)
 		return nil
 	})
-	if err != nil || currentSeq == 0 {
+	if err != nil || len(ofEvent) == 0 {
 		return err
 	}
-	return visit(current)
+	return visit(c.encode(ofEvent))
 }
 
-// encode returns a delivery as the API takes it. It has calendar times as well as stamps, because stamps mean nothing to a
-// cluster with another calendar.
-func (c *Channel) encode(d Delivery) apitype.RestoredEvent {
+// encode returns the deliveries of one event as the API takes them. The result has calendar times as well as stamps, because
+// stamps mean nothing to a cluster with another calendar.
+func (c *Channel) encode(deliveries []Delivery) apitype.RestoredEvent {
+	var emitters, unfiltered []string
+	for _, d := range deliveries {
+		emitters = append(emitters, d.Emitter.Emitter)
+		if d.unfiltered {
+			unfiltered = append(unfiltered, d.Emitter.Emitter)
+		}
+	}
+
+	d := deliveries[0]
+	d.event.Extensions = slices.Clone(d.event.Extensions)
+	d.event.SetOwn(event.ExtensionUnfiltered, event.AddressedTo(unfiltered...))
+
 	accepted := d.item.Request.StampOf(d.item.I)
 	delayFrom, sent := accepted, accepted
 
@@ -220,7 +224,7 @@ func (c *Channel) encode(d Delivery) apitype.RestoredEvent {
 	cal := c.machine.Calendar()
 	history := c.machine.HistoryID()
 	return apitype.RestoredEvent{
-		Emitters:  []string{d.Emitter.Emitter},
+		Emitters:  emitters,
 		Event:     c.withDiscards(d).AppendRecord(nil),
 		DelayFrom: cal.CurrentTime(delayFrom),
 		MessageID: messageID,
@@ -230,7 +234,7 @@ func (c *Channel) encode(d Delivery) apitype.RestoredEvent {
 }
 
 // withDiscards returns the event with the names of the emitters that have discarded it. Its copy gets a new sequence number,
-// so a replay at one of those would otherwise send it.
+// so a replay at one of those would otherwise send it. It modifies the extensions of d's event.
 func (c *Channel) withDiscards(d Delivery) *event.Event {
 	e := d.event
 
@@ -243,7 +247,6 @@ func (c *Channel) withDiscards(d Delivery) *event.Event {
 	}
 
 	if len(names) > 0 {
-		e.Extensions = slices.Clone(e.Extensions)
 		e.SetOwn(event.ExtensionDiscarded, event.AddressedTo(names...))
 	}
 	return &e

@@ -170,11 +170,21 @@ func (c *Channel) RestoreID() string {
 
 // RestoredSpec returns the spec with which the channel is created again, and the emitters that it changes. A draining
 // emitter would be removed before its deliveries arrive, so it gets a filter that selects no new event instead.
+//
+// Barriers aren't restored, so a backlog with two kinds of keys gets a total order. The change back to keys sets a new barrier.
 func (c *Channel) RestoredSpec() (restored spec.Channel, undrained []string) {
 	restored = c.Spec
 	restored.Emitters = slices.Clone(c.Spec.Emitters)
+	if c.hasFormerKeys() {
+		restored.Order = spec.OrderTotal
+		restored.OnMissingKey = ""
+	}
+
 	for i := range restored.Emitters {
 		e := &restored.Emitters[i]
+		if restored.Order == spec.OrderTotal {
+			e.Concurrency = 1
+		}
 		if info, ok := c.machine.EmitterNamed(c.Index, e.Name); ok && e.Draining && info.Pending > 0 {
 			e.Draining = false
 			e.Types = nil
@@ -183,6 +193,34 @@ func (c *Channel) RestoredSpec() (restored spec.Channel, undrained []string) {
 		}
 	}
 	return restored, undrained
+}
+
+// hasFormerKeys reports whether an emitter's backlog begins before a change of the order keys.
+func (c *Channel) hasFormerKeys() bool {
+	return slices.ContainsFunc(c.barriers(), func(b fsm.Barrier) bool { return b.Awaited == b.Emitter })
+}
+
+// Successors returns the barriers at which emitters wait for the backlog of those that they replace.
+func (c *Channel) Successors() []fsm.Barrier {
+	return slices.DeleteFunc(c.barriers(), func(b fsm.Barrier) bool { return b.Awaited == b.Emitter })
+}
+
+func (c *Channel) barriers() (all []fsm.Barrier) {
+	for _, e := range c.Emitters {
+		all = append(all, c.machine.Barriers(e.EmitterRef)...)
+	}
+	return all
+}
+
+// ToPause names the emitters that are restored as paused: those that were, and the successors, which would otherwise overtake.
+func (c *Channel) ToPause() (names []string) {
+	successors := c.Successors()
+	for _, e := range c.Emitters {
+		if e.Paused || slices.ContainsFunc(successors, func(b fsm.Barrier) bool { return b.Emitter == e.Emitter }) {
+			names = append(names, e.Emitter)
+		}
+	}
+	return names
 }
 
 // UnfinishedJobs returns the names of the channel's replay jobs and move tasks, which a restore does not bring back.

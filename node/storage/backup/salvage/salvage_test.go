@@ -195,3 +195,56 @@ func TestACopyNamesTheEmittersThatHadDiscardedItsEvent(t *testing.T) {
 	}))
 	require.Equal(t, map[string][2]bool{"a": {true, false}, "b": {}}, discarded)
 }
+
+func TestSalvageRestoresAnEventWhoseFilterFailsIfItHoldsItsKey(t *testing.T) {
+	failing := hook("e", `, "filter": "1 / (size(event.id) - 1) > 0"`)
+
+	for name, c := range map[string]struct {
+		channel string
+		want    map[Fate][]string
+	}{
+		"park": {`"order": "total"`, map[Fate][]string{Restored: {"e/a", "e/long"}}},
+		"skip": {`"order": "total", "on_key_failure": "skip"`, map[Fate][]string{Poison: {"e/a"}, Restored: {"e/long"}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := newHistory(t, `{`+c.channel+`, "emitters": [`+failing+`]}`)
+			h.commit(command.Feature{Level: fsm.FeatureLevel}, h.request("a", "long"))
+			require.Equal(t, c.want, h.fates())
+
+			require.NoError(t, h.Copies(t.Context(), func(c apitype.RestoredEvent) error {
+				e, err := event.DecodeRecord(c.Event)
+				require.Equal(t, e.ID == "a", e.AwaitsFilter("e"))
+				return err
+			}))
+		})
+	}
+}
+
+func TestSalvageKeepsTheOrderOfABacklogThatSpansAChange(t *testing.T) {
+	const byID, bySource = `"order": "key", "key_from": ["/id"]`, `"order": "key", "key_from": ["/source"]`
+	queue := `{"name": "q", "kind": "queue", "queue": {"name": "q.fifo"}}`
+
+	salvageAfter := func(t *testing.T, change string) history {
+		h := newHistory(t, `{`+byID+`, "emitters": [`+hook("old", "")+`,`+queue+`]}`)
+		h.commit(command.Feature{Level: fsm.FeatureLevel}, h.request("before"))
+		h.put(change)
+		require.NoError(t, h.choose("c"))
+		return h
+	}
+
+	t.Run("new keys", func(t *testing.T) {
+		h := salvageAfter(t, `{`+bySource+`, "emitters": [`+hook("old", "")+`,`+queue+`]}`)
+		restored, _ := h.RestoredSpec()
+		parsed, err := spec.ParseNamedJSON("c", restored.Canonical())
+		require.NoError(t, err)
+		require.Equal(t, spec.OrderTotal, parsed.Order)
+		require.Empty(t, h.Successors())
+	})
+
+	t.Run("renamed", func(t *testing.T) {
+		h := salvageAfter(t, `{`+byID+`, "emitters": [`+hook("old", `, "draining": true`)+`,`+hook("new", "")+`,`+queue+`]}`)
+		restored, _ := h.RestoredSpec()
+		require.Equal(t, spec.OrderKey, restored.Order)
+		require.Equal(t, []string{"new"}, h.ToPause())
+	})
+}
