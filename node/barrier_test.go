@@ -204,7 +204,7 @@ func TestAQueueThatReplacesAnotherWaitsForItsWorkers(t *testing.T) {
 		const before, after, keyed = `{"a":1,"b":2}`, `{"a":1,"b":3}`, `"order":"key","key_from":["/a"]`
 		q.declare(keyed, untransformed)
 		q.operate("channels/c/events", before)
-		q.declare(keyed, drains+","+untransformed, `{"name":"next","kind":"queue","queue":{"name":"next"}}`)
+		q.declare(keyed, drains+","+untransformed, `{"name":"next","kind":"queue","queue":{"name":"next","body":"data"}}`)
 		q.operate("channels/c/events", after)
 
 		q.on("next").gets(30)
