@@ -276,3 +276,20 @@ func TestTheAdvisedReplayOfAQueuesDeadLettersWorks(t *testing.T) {
 		require.Equal(t, [3]uint64{1, 0, 0}, h.replay(selecting(apitype.Selector{Emitter: "q", Error: "lease"})))
 	})
 }
+
+func TestAnInvalidEventIsListedByTheKeyThatACorrectedSpecGivesIt(t *testing.T) {
+	withKeyedHook(t, 1, func(t *testing.T, h *keyedHook) {
+		listed := func() int {
+			return len(ask[apitype.DeadLetterPage](h.nodes[0], "GET /v1/dlq?channel=c&key=ann", "").DeadLetters)
+		}
+
+		h.apply(`"order":"key","key_from":["/misspelt"],"on_invalid":"poison"`, h.hook("hook"))
+		h.change([]string{"ann", "bob"}, 1)
+		require.Zero(t, listed())
+
+		h.apply(byWho+`,"on_invalid":"poison"`, h.hook("hook"))
+		require.EqualValues(t, 1, h.previewReplay(selecting(apitype.Selector{Key: "ann"})).Selected)
+		require.Equal(t, 1, listed())
+		require.Equal(t, 1, listed(), "from the cache")
+	})
+}

@@ -53,7 +53,10 @@ type CatalogDeps struct {
 type block [blockEvents]uint16
 
 // keyBlock holds the hashes of the order keys of consecutive events.
-type keyBlock [blockEvents]uint64
+type keyBlock struct {
+	hashes      [blockEvents]uint64
+	specVersion uint64 // An invalid event gets its key from the channel's spec, so a change makes the hashes obsolete.
+}
 
 const blockEvents = 16
 
@@ -99,11 +102,14 @@ func NewCatalog(deps CatalogDeps) *Catalog {
 }
 
 // known returns the cached type of an event, or "", and the hash of its key, or 0.
-func (c *Catalog) known(channelIndex, seq uint64) (eventType string, key uint64) {
+func (c *Catalog) known(channelIndex, specVersion, seq uint64) (eventType string, key uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	place, at := placeOf(channelIndex, seq)
-	return c.names[c.types[place][at]], c.keys[place][at]
+	if b := c.keys[place]; b.specVersion == specVersion {
+		key = b.hashes[at]
+	}
+	return c.names[c.types[place][at]], key
 }
 
 // rememberType caches the type of an event, unless it exceeds a limit.
@@ -132,13 +138,16 @@ func (c *Catalog) rememberType(channelIndex, seq uint64, eventType string) {
 }
 
 // rememberKey caches the hash of an event's order key.
-func (c *Catalog) rememberKey(channelIndex, seq uint64, key string) {
+func (c *Catalog) rememberKey(channelIndex, specVersion, seq uint64, key string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	place, at := placeOf(channelIndex, seq)
 	b := c.keys[place]
-	b[at] = c.hashKey(key)
+	if b.specVersion != specVersion {
+		b = keyBlock{specVersion: specVersion}
+	}
+	b.hashes[at] = c.hashKey(key)
 	c.keys[place] = b
 }
 

@@ -8,6 +8,7 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/limit/cores"
+	"penstock/node/ingest/intake"
 	"penstock/node/storage/logread"
 )
 
@@ -20,6 +21,7 @@ type eventMatcher struct {
 	key  uint64 // the hash of the wanted key, or 0
 
 	channelIndex uint64
+	channel      fsm.ChannelInfo
 	reader       *logread.Reader // reads in the turns of that channel
 	hint         logread.Cursor
 }
@@ -45,6 +47,7 @@ func (m *eventMatcher) match(d *fsm.FailedDelivery) (members []uint64, ok bool, 
 
 	if d.ChannelIndex != m.channelIndex {
 		m.channelIndex = d.ChannelIndex
+		m.channel, _ = m.deps.Machine.ChannelByIndex(d.ChannelIndex)
 		m.reader = m.deps.Reader.InTurns(m.ctx, d.ChannelIndex)
 		m.hint = logread.Cursor{}
 	}
@@ -106,7 +109,7 @@ func isMissing(err error) bool {
 
 // remembered tests an event without reading it. known is false if the Catalog lacks what that takes.
 func (m *eventMatcher) remembered(seq uint64) (selected, known bool) {
-	eventType, key := m.known(m.channelIndex, seq)
+	eventType, key := m.known(m.channelIndex, m.channel.Version, seq)
 	if (m.rule.Type != "" && eventType == "") || (m.key != 0 && key == 0) {
 		return false, false
 	}
@@ -134,8 +137,20 @@ func (m *eventMatcher) read(seq uint64, position event.Position) (selected bool,
 	}
 
 	m.rememberType(m.channelIndex, seq, e.Type)
-	if m.key != 0 {
-		m.rememberKey(m.channelIndex, seq, e.OrderKey())
+	if m.key == 0 {
+		return m.rule.SelectsType(e.Type), nil
 	}
-	return m.rule.selectsEvent(&e), nil
+
+	// As in a replay and a purge, an invalid event is also found by the key that the present spec gives it.
+	stored := e.OrderKey()
+	present := stored
+	if it.Request.Envelope(it.I).Flags&event.FlagPoison != 0 {
+		present = intake.KeyOfInvalid(&m.channel.Spec, e)
+	}
+
+	// The cache has space for only one key.
+	if stored == "" || stored == present {
+		m.rememberKey(m.channelIndex, m.channel.Version, seq, present)
+	}
+	return m.rule.SelectsType(e.Type) && (m.rule.key == stored || m.rule.key == present), nil
 }
