@@ -123,6 +123,9 @@ func (a *app) printPurged(t target, r apitype.PurgeRequest, purged apitype.Purge
 
 	err := a.printPage(purged, func(p *page) {
 		p.line(bold, fmt.Sprintf("%s: %s %s", t, discarded, humanize.Count(purged.Discarded, "event")))
+		if r.Key != "" && purged.Discarded+purged.Kept == 0 {
+			p.paragraph("", "No unfinished event of this emitter matches. If you expected some, check the key's spelling with `penstock search`.")
+		}
 		if purged.Kept > 0 {
 			p.line(red, fmt.Sprintf("%s: %s %s, still pending", t, kept, humanize.Count(purged.Kept, "matching event")))
 			p.paragraph("", whyKept(r.PendingSelector))
@@ -147,6 +150,5 @@ func whyKept(s apitype.PendingSelector) string {
 			"and see \"If the purge keeps an event\" in docs/operate/personal-data.md."
 	}
 	return "A batch that may have been sent can't change its contents, so it stays whole if it also has other events, unless it is parked. " +
-		"Drop delayed events with `penstock delayed cancel` and the same selection. " +
-		"For others, see \"I sent events by mistake\" in docs/operate/troubleshooting.md."
+		"Leave the emitter paused, and see \"If the purge keeps some events\" in docs/operate/troubleshooting.md."
 }

@@ -27,3 +27,10 @@ func TestPurgeTakesNoEmptySelectionForAll(t *testing.T) {
 	code, _, errs := cli(t, newFake(t, nil), "", "emitter", "purge", "c/a", "--type", "", "--reason", "r", "--yes")
 	require.Equal(t, exitUsage, code, errs)
 }
+
+func TestAPurgeSaysWhenNoEventHasTheKey(t *testing.T) {
+	f := newFake(t, map[string]string{"POST /v1/emitters/c/a/purge": `{}`})
+	code, out, errs := cli(t, f, "", "emitter", "purge", "c/a", "--event-key", "mistyped", "--reason", "r", "--yes")
+	require.Zero(t, code, errs)
+	require.Contains(t, out, "No unfinished event")
+}
