@@ -106,3 +106,29 @@ func TestAReplayToANewEmitterIncludesRestoredEvents(t *testing.T) {
 	r.penstock("", "replay", "shop/new", "--since", "1h", "--yes", "--wait")
 	require.Equal(t, []string{"/new later", "/new restored", "/old later", "/old restored"}, r.arrivals())
 }
+
+func TestARestoredEventWhoseFilterFailsStillHoldsItsKey(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	r := startRestorable(t)
+	apply := func(filter string) {
+		const file = `channels: [{name: shop, semantics: at-least-once, order: key,
+  emitters: [{name: e, kind: webhook, filter: %q, webhook: {url: %q}}]}]`
+		r.penstock(fmt.Sprintf(file, filter, r.url+"/e"), "channel", "apply", "-f", "-", "--yes")
+	}
+
+	apply("1 / (size(event.id) - 1) > 0") // fails for an id of one letter
+	r.penstock(shopEvent("order", "k", "a")+"\n"+shopEvent("order", "k", "b")+"\n"+shopEvent("order", "k", "later")+"\n", "send", "shop")
+	r.deleteAndRestore()
+
+	wait.For(t, "the first event is parked again", func() error {
+		ledger, err := r.g.client().Ledger(t.Context(), "shop")
+		if err == nil && ledger.Emitters[0].Parked == 0 {
+			return fmt.Errorf("%+v", ledger.Emitters[0])
+		}
+		return err
+	})
+
+	apply("event.id != 'b'")
+	require.Equal(t, []string{"/e a", "/e later"}, r.arrivals())
+}
