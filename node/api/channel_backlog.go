@@ -28,8 +28,8 @@ func (a channelAPI) checkBarriers(have fsm.ChannelInfo, want *spec.Channel) *pro
 			why = fmt.Sprintf("new events could overtake the backlog of emitter %s; finish the upgrade to feature level 2, which makes them "+
 				"wait, or stop the producers until penstock emitter show %s has no pending events", b.Awaited, awaited)
 		case parked > 0:
-			why = fmt.Sprintf("all new events of emitter %s would have to wait for %s of emitter %s; first replay or discard "+
-				"what penstock dlq list %s --state parked shows", b.Emitter, humanize.Count(parked, "parked event"), b.Awaited, awaited)
+			why = fmt.Sprintf("to keep the order across this change, emitter %s would hold all new events behind %s; first get what "+
+				"penstock dlq list %s --state parked shows delivered, or discard it", b.Emitter, humanize.Count(parked, "parked event"), awaited)
 		case len(a.deps.Machine.Barriers(waiting.EmitterRef)) >= maxBarriers:
 			why = fmt.Sprintf("emitter %s still waits for the backlogs from before %d earlier changes, which is the limit; let them drain",
 				b.Emitter, maxBarriers)
