@@ -28,6 +28,8 @@ var mayDiffer = regexp.MustCompile(strings.Join([]string{
 	`/(outage|recent_attempts|next_attempt|next_attempt_at|last_response)$`,
 	`/dedup/full$`,
 	`^parked letter .*/failures$`,
+	// The command lists parked events among the dead letters.
+	`^penstock dlq list .*/parked$`,
 }, "|"))
 
 // responsesOf matches the paths of the destination's responses to a channel's dead letters. A backup doesn't have them, and a
