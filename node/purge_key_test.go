@@ -72,7 +72,7 @@ func TestAPurgeByKeyTakesOnlyThatKeyOutOfParkedAndWaitingBatches(t *testing.T) {
 				require.Equal(t, []string{"r1"}, m.foundParked())
 				require.Equal(t, "discarded", ask[apitype.ResolvedLetter](m.nodes[0], "GET /v1/dlq/"+before.ID, "").State)
 
-				require.Contains(t, string(ask[json.RawMessage](m.nodes[0], "GET /v1/events/p2", "")), "a purge has selected it")
+				require.Contains(t, string(ask[json.RawMessage](m.nodes[0], "GET /v1/events/p2", "")), "it was purged")
 
 				audited := ask[json.RawMessage](m.nodes[0], "GET /v1/audit?target=event:p2", "")
 				for _, want := range []string{"event:p1", "event:p3", "one order key"} {

@@ -173,7 +173,7 @@ func (r *resolved) notePurge(cmd command.Purge, seq uint64) (certain bool) {
 	r.response.State = "discarded"
 	r.response.Next = "nothing: the emitter was purged"
 	if cmd.Selected != nil {
-		r.response.Next = "nothing: a purge has selected it"
+		r.response.Next = "nothing: it was purged"
 	}
 	return cmd.Selected == nil && r.emitter.Spec.Batch.Events == 1
 }
