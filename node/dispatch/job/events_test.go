@@ -149,6 +149,20 @@ func TestARangeReplayReschedulesAnEventBehindAPendingOneWithItsKey(t *testing.T)
 	})
 }
 
+func TestARangeReplayDoesNotFailAnEventThatWasDeliveredOnTimeAfterItsStart(t *testing.T) {
+	inVirtualTime(t, spec.OrderKey, 1, func(t *testing.T, h *harness) {
+		h.channel.Emitters[0].Delay = spec.Duration(time.Minute)
+		h.Put(h.channel)
+		h.sendWithKeys("a")
+		h.start(command.JobStart{FromLog: true}, "e")
+
+		h.Advance(2 * time.Minute)
+		h.resolve(1)
+		h.finish(0, 0, 0, 0)
+		require.EqualValues(t, 1, h.job().TooEarly)
+	})
+}
+
 func TestARangeReplayEndsAtItsTime(t *testing.T) {
 	// The events are a second apart, so they share a point, or an hour, so that each has its own.
 	for _, gap := range []time.Duration{time.Second, time.Hour} {
