@@ -140,3 +140,6 @@ func (m *Machine) Passed(node string) uint64 {
 	}
 	return passed
 }
+
+// HorizonOf returns the index from which on every event of a channel may be read. It is at or below Horizon.
+func (m *Machine) HorizonOf(channelIndex uint64) uint64 { return m.Horizon() }
