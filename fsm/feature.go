@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"slices"
 
 	"penstock/fsm/command"
 	"penstock/internal/spec"
@@ -23,7 +24,12 @@ const releaseLevel = secondLevel
 //
 // The state has no lines of its own. Only a feature may write a new table or row format, so the
 // state stays readable for older versions until the level rises.
-var features = []feature{}
+var features = []feature{
+	{level: secondLevel, name: "accept_warnings=" + spec.WarningOddTypes, value: func(c *spec.Channel) bool { return c.Accepts(spec.WarningOddTypes) }},
+	{level: secondLevel, name: "emitters.accept_warnings=" + spec.WarningOddTypes, value: func(c *spec.Channel) bool {
+		return slices.ContainsFunc(c.Emitters, func(e spec.Emitter) bool { return e.Accepts(spec.WarningOddTypes) })
+	}},
+}
 
 // feature is an addition that requires a feature level. A spec feature sets exactly one of key and value, and a command
 // sets neither.
@@ -117,6 +123,9 @@ func (s *state) raiseFeature(f command.Feature) (command.PlainResult, error) {
 // RecordsParked reports whether every node knows the records of parked events and the file of noted replays, so that owners
 // may write them.
 func (m *Machine) RecordsParked() bool { return m.Feature() >= secondLevel }
+
+// AdmitsByPrefix reports whether every node reads order.* in a channel's own types as a prefix.
+func (m *Machine) AdmitsByPrefix() bool { return m.Feature() >= secondLevel }
 
 // Feature returns the feature level of the cluster.
 func (m *Machine) Feature() uint64 {

@@ -148,7 +148,7 @@ func (p *penstock) deliveryCost(ctx context.Context, o options, receiver string)
 // rateWithEmitter returns the ingest rate of a channel whose emitter is "file", "webhook" or "none".
 func (p *penstock) rateWithEmitter(ctx context.Context, o options, channel, kind, receiver string) (float64, error) {
 	emitter := map[string]string{
-		"file":    `{"name":"d","kind":"file","start":"latest","file":{"directory":"cost"}}`,
+		"file":    `{"name":"d","kind":"file","start":"latest","file":{"directory":"cost"},"accept_warnings":["local-files"]}`,
 		"webhook": webhookEmitter("d", "latest", receiver+"/"),
 	}[kind]
 

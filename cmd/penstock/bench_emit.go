@@ -201,6 +201,7 @@ func (f *emitFlags) createChannel(ctx context.Context, c *client.Client, rec *re
 		e.Webhook = &spec.Webhook{URL: rec.url}
 	case spec.KindFile:
 		e.File = &spec.File{Directory: "bench-emit"}
+		e.AcceptWarnings = []string{spec.WarningLocalFiles}
 	}
 	ch.Emitters = []spec.Emitter{e}
 	ch.ApplyDefaults()

@@ -66,4 +66,5 @@ channels:
         start: earliest
         file:
           directory: archive       # in the data directory of the node that owns the emitter, or absolute
+        accept_warnings: [local-files]  # those files are lost with that node; use shared storage instead
         # batch: {events: 10000, bytes: 8MiB, linger: 1s}  # one file per batch

@@ -61,7 +61,7 @@ type Channel struct {
 	Dedup Dedup `json:"dedup" yaml:"dedup"`
 
 	// The accepted event types.
-	// Allowed: up to 1000, without duplicates.
+	// Allowed: up to 1000 types, or prefixes such as `order.*`.
 	// Default: any.
 	Types []string `json:"types,omitempty" yaml:"types"`
 
@@ -112,8 +112,8 @@ type Channel struct {
 	Emitters []Emitter `json:"emitters" yaml:"emitters"`
 
 	// Turns off the [warning](../operate/runbook.md#outcomes-changed) about a rise in rejected requests, in duplicates, or in
-	// events that reach no emitter.
-	AcceptWarnings []string `json:"accept_warnings,omitempty" yaml:"accept_warnings" values:"rejections duplicates unrouted"`
+	// events that reach no emitter. `odd-types` allows [types that look mistyped](../guides/routing.md#match-by-type).
+	AcceptWarnings []string `json:"accept_warnings,omitempty" yaml:"accept_warnings" values:"rejections duplicates unrouted odd-types"`
 
 	// [Versions of the schema](../guides/plugins.md#schema-versions).
 	// Allowed: up to 64 JSON Schemas, by `dataschema`.
@@ -249,9 +249,10 @@ type Emitter struct {
 	// It stays zero if it is not set, so read it through LateLimit.
 	LateAfter Duration `json:"late_after,omitempty" yaml:"late_after" range:"1s to 365d"`
 
-	// Turns off the warnings about files in the data directory or a temporary one, a [filter that matches
-	// nothing](../operate/troubleshooting.md#a-filter-is-dropping-events), or [repeated deliveries](../operate/runbook.md#outcomes-changed).
-	AcceptWarnings []string `json:"accept_warnings,omitempty" yaml:"accept_warnings" values:"local-files no-match repeats"`
+	// Allows files in the data directory or a temporary one, a [filter that matches
+	// nothing](../operate/troubleshooting.md#a-filter-is-dropping-events), [repeated deliveries](../operate/runbook.md#outcomes-changed),
+	// or [types that look mistyped](../guides/routing.md#match-by-type).
+	AcceptWarnings []string `json:"accept_warnings,omitempty" yaml:"accept_warnings" values:"local-files no-match repeats odd-types"`
 
 	complete bool // as in Channel
 }

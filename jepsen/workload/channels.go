@@ -46,7 +46,7 @@ const (
 	one     = `{"events":1,"linger":"0s"}`
 	many    = `{"events":50,"bytes":"256KiB","linger":"200ms"}`
 	files   = `{"name":"files","kind":"file","start":"earliest","batch":{"events":200,"bytes":"1MiB","linger":"500ms"},
-		"retry":` + patient + `,"file":{"directory":"out"}}`
+		"retry":` + patient + `,"file":{"directory":"out"},"accept_warnings":["local-files"]}`
 )
 
 // Specs returns each channel's spec as JSON. base returns an emitter's webhook URL; keep is the retention.

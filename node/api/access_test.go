@@ -310,7 +310,7 @@ func TestChannelActionsAndRejectionsAreAudited(t *testing.T) {
 	require.Equal(t, "admin channel.put [orders] success ", acted[0])
 	require.Contains(t, acted[1], `admin channel.put [orders] semantics: "sometimes" is not one of`, "the rejection is recorded")
 	require.Equal(t, "admin channel.delete [orders] success ", acted[2])
-	s.call("PUT", "/v1/channels/orders", `{"semantics":"at-least-once","order":"none","emitters":[{"name":"f","kind":"file"}]}`, as("admin")).ok(nil)
+	s.call("PUT", "/v1/channels/orders", `{"semantics":"at-least-once","order":"none","emitters":[{"name":"f","kind":"stdout"}]}`, as("admin")).ok(nil)
 	s.call("POST", ordersPath, batch("a", "b"), batchType, as("producer")).ok(nil)
 	s.call("PUT", "/v1/channels/orders?discard=1&reason=gone", `{"semantics":"at-least-once","order":"none"}`, as("admin")).ok(nil)
 	require.Equal(t, "discarding: gone, discarded: emitter f has 2 pending, 0 dead and 0 poison deliveries", tr.take()[2], "the record names the discarded deliveries")

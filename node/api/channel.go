@@ -141,6 +141,11 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit
 	if prob := a.requireEnabled(cmd, "channel not changed"); prob != nil {
 		return putResponse{}, prob
 	}
+
+	firstEvents := a.firstEvents(have, want)
+	if prob := a.checkResults(have, want); prob != nil {
+		return putResponse{}, a.rejectSpec(ctx, r, action, prob)
+	}
 	if prob := a.checkBarriers(have, want); prob != nil {
 		return putResponse{}, a.rejectSpec(ctx, r, action, prob)
 	}
@@ -174,6 +179,7 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit
 		if result, prob = a.writeSpec(ctx, action, "", have, want, cmd); prob != nil {
 			return putResponse{}, prob
 		}
+		advice = append(advice, a.lateStarts(result.Index, want, firstEvents)...)
 	}
 
 	out := a.changeResponse(want.Name, result)

@@ -3,10 +3,8 @@ package api
 import (
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 
-	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/internal/humanize"
 	"penstock/internal/spec"
@@ -40,7 +38,7 @@ func (a channelAPI) checkBarriers(have fsm.ChannelInfo, want *spec.Channel) *pro
 		if b.Awaited != b.Emitter {
 			why += fmt.Sprintf("; if %s does not replace %s, add it in a change of its own", b.Emitter, b.Awaited)
 		}
-		return newProblem(http.StatusConflict, apitype.KindConflict, "channel not changed", why).notCommitted()
+		return specConflict(why)
 	}
 	return nil
 }

@@ -102,39 +102,22 @@ func removalWarnings(have fsm.ChannelInfo, want *spec.Channel) []string {
 	return append(out, sourceRemovalWarnings(&have.Spec, want)...)
 }
 
-// startWarnings names the new emitters that start in the past of a channel with events. How far back they reach depends on what the other
-// emitters of the cluster still need, rather than on retention.keep.
-func (a channelAPI) startWarnings(have fsm.ChannelInfo, want *spec.Channel) []string {
-	if have.Seq == 0 {
+// startWarnings names the new emitters that start in the past while another one drains, which looks like a rename.
+func (a channelAPI) startWarnings(have fsm.ChannelInfo, want *spec.Channel) (out []string) {
+	// A file may still list an emitter that has finished draining, which the state machine ignores.
+	anotherDrains := slices.ContainsFunc(want.Emitters, func(e spec.Emitter) bool {
+		_, exists := a.deps.Machine.EmitterNamed(have.Index, e.Name)
+		return e.Draining && exists
+	})
+	if have.Seq == 0 || !anotherDrains {
 		return nil
 	}
 
-	// A file may still list an emitter that has finished draining, which the state machine ignores.
-	exists := func(e spec.Emitter) bool {
-		_, ok := a.deps.Machine.EmitterNamed(have.Index, e.Name)
-		return ok
-	}
-	anotherDrains := slices.ContainsFunc(want.Emitters, func(e spec.Emitter) bool { return e.Draining && exists(e) })
-
-	var out []string
 	for _, e := range want.Emitters {
-		if e.Start == "latest" || e.Draining || exists(e) {
-			continue
+		if a.startsInThePast(have, &e) {
+			out = append(out, fmt.Sprintf("new emitter %s has start: %s, so it repeats events that also go to a draining emitter; "+
+				"to rename or replace an emitter, leave out start", e.Name, e.Start))
 		}
-
-		const partial = "may get only part of the channel's earlier events, or none"
-		warning := fmt.Sprintf("new emitter %s has start: %s, so it ", e.Name, e.Start)
-		switch {
-		case anotherDrains:
-			warning += "repeats events that also go to a draining emitter; to rename or replace an emitter, leave out start"
-		case want.Semantics == spec.AtMostOnce, e.Delays():
-			// A replay is no alternative here: it would be refused, or would skip the events that are not due yet.
-			warning += partial
-		default:
-			warning += partial + "; to send all that are still stored, use `penstock replay " + want.Name + "/" + e.Name +
-				" --since TIME` instead of start, because using both can send events twice"
-		}
-		out = append(out, warning)
 	}
 	return out
 }
@@ -153,10 +136,11 @@ func drainingWarnings(have fsm.ChannelInfo, want *spec.Channel) []string {
 	return out
 }
 
-// localFileWarnings lists the file emitters whose files are likely to be lost after they count as delivered.
-func (a channelAPI) localFileWarnings(want *spec.Channel) []string {
-	const advice = "set file.directory to shared storage, or copy them elsewhere and set accept_warnings: [" + spec.WarningLocalFiles + "]"
+const localFilesAdvice = "set file.directory to shared storage, or copy the files elsewhere and set accept_warnings: [" + spec.WarningLocalFiles + "]"
 
+// localFileWarnings lists the file emitters whose files are likely to be lost after they count as delivered. On a cluster,
+// checkDirectory leaves only those that were stored before.
+func (a channelAPI) localFileWarnings(want *spec.Channel) []string {
 	var out []string
 	for _, e := range want.Emitters {
 		if e.File == nil || e.Accepts(spec.WarningLocalFiles) {
@@ -166,10 +150,10 @@ func (a channelAPI) localFileWarnings(want *spec.Channel) []string {
 		switch {
 		case a.deps.InDataDir(e):
 			out = append(out, fmt.Sprintf("emitter %s writes the only copy of its files into one node's data directory, so they are lost "+
-				"with that node; %s", e.Name, advice))
+				"with that node; %s", e.Name, localFilesAdvice))
 		case isTemporaryDir(e.File.Directory):
 			out = append(out, fmt.Sprintf("emitter %s writes its files into a temporary directory, so under systemd they are deleted "+
-				"whenever the node stops; %s", e.Name, advice))
+				"whenever the node stops; %s", e.Name, localFilesAdvice))
 		}
 	}
 	return out

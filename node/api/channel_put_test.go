@@ -168,7 +168,7 @@ func TestPutNamesTheEmittersThatItRemoves(t *testing.T) {
 	require.Empty(t, keepOnlyMail(""))
 }
 
-func TestANewEmitterThatStartsInThePastGetsAWarning(t *testing.T) {
+func TestANewEmitterThatRepeatsADrainingOneGetsAWarning(t *testing.T) {
 	const (
 		old      = `{"name":"old","kind":"stdout","start":"earliest"}`
 		draining = `{"name":"old","kind":"stdout","start":"earliest","draining":true}`
@@ -176,12 +176,9 @@ func TestANewEmitterThatStartsInThePastGetsAWarning(t *testing.T) {
 		earliest = `,{"name":"new","kind":"stdout","start":"earliest"}`
 	)
 	for _, c := range []struct{ name, semantics, emitters, says, omits string }{
-		{"earliest", "at-least-once", old + earliest, "penstock replay orders/new", "draining"},
-		{"an index", "at-least-once", old + `,{"name":"new","kind":"stdout","start":"1"}`, "only part", "draining"},
-		{"at most once", "at-most-once", old + earliest, "only part", "replay"},
-		{"a delay", "at-least-once", old + `,{"name":"new","kind":"stdout","start":"earliest","delay":"1h"}`, "only part", "replay"},
+		{"no drain", "at-least-once", old + earliest, "", "start"},
 		{"a rename", "at-least-once", draining + earliest, "repeats events", "replay"},
-		{"beside a finished drain", "at-least-once", old + "," + drained + earliest, "only part", "gone"},
+		{"beside a finished drain", "at-least-once", old + "," + drained + earliest, "", "start"},
 		{"latest", "at-least-once", draining + `,{"name":"new","kind":"stdout"}`, "", "start"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

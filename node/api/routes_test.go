@@ -121,7 +121,7 @@ func TestAChangeOfMembersThatMustWaitSaysWhenToRetry(t *testing.T) {
 func TestChannelsAreMadeShownChangedAndRemoved(t *testing.T) {
 	s := newSurface(t)
 	s.get("/v1/channels/orders").problem(404, "no-such-channel")
-	body := `{"semantics":"at-least-once","order":"none","emitters":[{"name":"f","kind":"file"}]}`
+	body := `{"semantics":"at-least-once","order":"none","emitters":[{"name":"f","kind":"file","accept_warnings":["local-files"]}]}`
 	var put struct {
 		Name           string
 		Index, Version uint64

@@ -50,7 +50,7 @@ func (t *Trial) warnf(format string, v ...any) {
 	t.Warnings = append(t.Warnings, fmt.Sprintf(format, v...))
 }
 
-// TryExpressions runs the new and changed expressions of want on the latest events of the channel have, which is zero for
+// TryExpressions runs the new and changed types and expressions of want on the latest events of the channel have, which is zero for
 // a new channel. It takes at most a second.
 //
 // Only a consumer learns whether an expression is true or fails for any event, because that could confirm a guess of a value.
@@ -60,6 +60,10 @@ func (s *Service) TryExpressions(ctx context.Context, have fsm.ChannelInfo, want
 
 	t := Trial{untried: map[string][]string{}}
 	sample := s.sampleOf(ctx, have.Index, routing.FullSample)
+	if have.Accepted > 0 {
+		t.tryAllTypes(&have.Spec, want, sample, consumer)
+	}
+
 	for _, e := range want.Emitters {
 		selection, transform := needsTrial(&have.Spec, &e)
 		if !selection && !transform {

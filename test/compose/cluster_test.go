@@ -19,7 +19,7 @@ const channel = `channels:
     semantics: at-least-once
     order: none
     emitters:
-      - {name: files, kind: file, start: earliest, file: {directory: out}, batch: {events: 50, linger: 200ms}}
+      - {name: files, kind: file, start: earliest, file: {directory: out}, accept_warnings: [local-files], batch: {events: 50, linger: 200ms}}
 `
 
 // Three healthy containers accept events. One is killed under load, and another is disconnected and reconnected.

@@ -126,7 +126,7 @@ func fileEmitter(name, dir, extra string) string {
 	if extra != "" {
 		extra = ", " + extra
 	}
-	return fmt.Sprintf(`{"name":%q,"kind":"file","file":{"directory":%q}%s}`, name, dir, extra)
+	return fmt.Sprintf(`{"name":%q,"kind":"file","accept_warnings":["local-files"],"file":{"directory":%q}%s}`, name, dir, extra)
 }
 
 // deliveredFiles reads a file emitter's files from all nodes, merged by name. It returns the count of each event id.

@@ -17,7 +17,7 @@ func TestEveryNodeRespondsWithTheWholeHistoryOrSaysWhatIsMissing(t *testing.T) {
 	t.Parallel()
 	old := startGroup(t, options{Size: 1, Single: true})
 	c := old.client()
-	_, stderr := old.run(0, fmt.Sprintf(`{"channels":[%s]}`, channelSpec("orders", "", fileEmitter("files", "out", ""))), "channel", "apply", "-f", "-")
+	_, stderr := old.run(0, fmt.Sprintf(`{"channels":[%s]}`, channelSpec("orders", "", `{"name":"files","kind":"file"}`)), "channel", "apply", "-f", "-")
 	require.Contains(t, stderr, "emitter files writes the only copy of its files into one node's data directory")
 	for i := range 40 {
 		sendByID(t, c, "orders", batch("e", 5*i, 5))

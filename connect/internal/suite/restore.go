@@ -28,7 +28,7 @@ const savedRecords = 10
 func (s Source) RestoreBehind(t *testing.T, store BackupStore, acknowledged func()) *Cluster {
 	c := StartCluster(t, append(store.Env, "PENSTOCK_BACKUP_LOG_EVERY=100ms")...)
 	source := c.Source(s.Connector, s.Config)
-	c.Apply(Map{"sources": []Map{source}, "emitters": []Map{{"name": "out", "kind": "file", "start": "earliest"}}})
+	c.Apply(Map{"sources": []Map{source}, "emitters": []Map{{"name": "out", "kind": "file", "start": "earliest", "accept_warnings": []string{"local-files"}}}})
 	if s.Ready != nil {
 		s.Ready()
 	}

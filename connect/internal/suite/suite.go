@@ -49,7 +49,7 @@ func (s Source) Run(t *testing.T) {
 	c := StartCluster(t)
 	channel := func(config Map) Map {
 		// The ledger counts poison only at an emitter.
-		counter := Map{"name": "out", "kind": "file", "start": "earliest"}
+		counter := Map{"name": "out", "kind": "file", "start": "earliest", "accept_warnings": []string{"local-files"}}
 		return Map{"sources": []Map{c.Source(s.Connector, config)}, "emitters": []Map{counter}}.With(s.Channel)
 	}
 	c.Apply(channel(s.Config))

@@ -33,8 +33,8 @@ const (
 		"name": "drill", "semantics": "at-least-once", "order": "none", "types": ["valid"], "on_invalid": "poison",
 		"dedup": {"window": "24h"}, "retention": {"keep": "24h"},
 		"emitters": [
-			{"name": "live", "kind": "file", "file": {"directory": "drill-live"}},
-			{"name": "backlog", "kind": "file", "file": {"directory": "drill-backlog"}}
+			{"name": "live", "kind": "file", "file": {"directory": "drill-live"}, "accept_warnings": ["local-files"]},
+			{"name": "backlog", "kind": "file", "file": {"directory": "drill-backlog"}, "accept_warnings": ["local-files"]}
 		]
 	}`
 )
