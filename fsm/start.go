@@ -11,8 +11,8 @@ type Reach struct {
 	MissedFrom uint64
 }
 
-// ReachOf returns what an emitter with this start would get if it were created now.
-func (m *Machine) ReachOf(channelIndex uint64, start string) Reach {
+// ReachOf returns what an emitter with this start would get if it were created at the stamp now.
+func (m *Machine) ReachOf(channelIndex uint64, start string, now int64) Reach {
 	horizon := m.HorizonOf(channelIndex)
 
 	m.mu.RLock()
@@ -30,7 +30,7 @@ func (m *Machine) ReachOf(channelIndex uint64, start string) Reach {
 	}
 
 	asked, _ := strconv.ParseUint(start, 10, 64) // 0 for earliest
-	from := max(asked, horizon, c.kept(m.mu.keepCutoff(c, m.mu.stamp)))
+	from := max(asked, horizon, c.kept(m.mu.keepCutoff(c, now)))
 
 	entry, deltas, anyBefore := c.points.stretch(func(p *point) bool { return p.seq < first.seq })
 	if anyBefore && deltas.last(entry, noIndex) >= from {

@@ -91,13 +91,17 @@ func (a channelAPI) checkStart(have fsm.ChannelInfo, want *spec.Channel, e *spec
 	if !a.startsInThePast(have, e) {
 		return nil
 	}
-	from := a.deps.Machine.ReachOf(have.Index, e.Start).MissedFrom
+	from := a.reachOf(have.Index, e.Start).MissedFrom
 	if from == 0 {
 		return nil
 	}
 
 	return specConflict(fmt.Sprintf("emitters[%s].start: %s would miss events that the channel still has, because a new emitter can't begin "+
 		"before the oldest pending one; leave out start, and %s", e.Name, e.Start, backfillAdvice(want, e, from)))
+}
+
+func (a channelAPI) reachOf(channelIndex uint64, start string) fsm.Reach {
+	return a.deps.Machine.ReachOf(channelIndex, start, a.deps.Cluster.Now().UnixNano())
 }
 
 // startsInThePast reports whether a change creates the emitter, and asks for earlier events. The state machine ignores a new
@@ -130,7 +134,7 @@ func (a channelAPI) lateStarts(channelIndex uint64, want *spec.Channel, expected
 			continue
 		}
 
-		from := max(a.deps.Machine.ReachOf(channelIndex, e.Start).MissedFrom, channelIndex)
+		from := max(a.reachOf(channelIndex, e.Start).MissedFrom, channelIndex)
 		out = append(out, fmt.Sprintf("emitter %s has missed events that other emitters finished during this change; let it catch up, and %s",
 			e.Name, backfillAdvice(want, &e, from)))
 	}
@@ -142,7 +146,7 @@ func (a channelAPI) firstEvents(have fsm.ChannelInfo, want *spec.Channel) map[st
 	first := map[string]uint64{}
 	for _, e := range want.Emitters {
 		if a.startsInThePast(have, &e) {
-			first[e.Name] = a.deps.Machine.ReachOf(have.Index, e.Start).FirstSeq
+			first[e.Name] = a.reachOf(have.Index, e.Start).FirstSeq
 		}
 	}
 	return first

@@ -67,7 +67,6 @@ func TestAStartThatWouldMissStoredEventsIsRefusedWithAReplay(t *testing.T) {
 		s.putUnordered("?dry_run=true", starting(fmt.Sprint(index+1))).ok(nil)
 
 		s.Advance(2 * time.Hour)
-		s.Noop()
 		require.NotContains(t, s.putUnordered("", starting("earliest")).ok(nil).body, "warnings", "retention.keep has passed")
 	})
 }
