@@ -109,6 +109,7 @@ func (s *state) raiseFeature(f command.Feature) (command.PlainResult, error) {
 
 	if s.feature < secondLevel && f.Level >= secondLevel {
 		s.beginRememberingDiscards()
+		s.rememberUpgrade()
 	}
 	if before := s.feature; f.Level > before {
 		s.feature = f.Level
@@ -120,12 +121,32 @@ func (s *state) raiseFeature(f command.Feature) (command.PlainResult, error) {
 	return command.PlainResult{Status: command.OK}, nil
 }
 
+// rememberUpgrade notes where the events of level 1 end, if there are any.
+func (s *state) rememberUpgrade() {
+	if slices.ContainsFunc(s.order, func(c *channel) bool { return c.seq > 0 }) {
+		s.upgradeIndex = s.entry.index
+		s.markDirty(rowUpgrade)
+	}
+}
+
+// PredatesLevel2 reports whether the events of a log entry were accepted below level 2. The answer for an applied entry never
+// changes, so a rule that goes by it treats an event alike on every node and in every attempt, even while the level rises.
+func (m *Machine) PredatesLevel2(index uint64) bool {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return m.mu.feature < secondLevel || index < m.mu.upgradeIndex
+}
+
 // RecordsParked reports whether every node knows the records of parked events and the file of noted replays, so that owners
 // may write them.
 func (m *Machine) RecordsParked() bool { return m.Feature() >= secondLevel }
 
 // AdmitsByPrefix reports whether every node reads order.* in a channel's own types as a prefix.
 func (m *Machine) AdmitsByPrefix() bool { return m.Feature() >= secondLevel }
+
+// EnforcesRetention reports whether every node turns the retention that an SQS client sets into expire_after. An older one would
+// confirm a longer retention, and leave the shorter one in force.
+func (m *Machine) EnforcesRetention() bool { return m.Feature() >= secondLevel }
 
 // Feature returns the feature level of the cluster.
 func (m *Machine) Feature() uint64 {

@@ -11,9 +11,10 @@ const (
 	rowCluster = string(rune(tableMeta)) + "cluster"
 	rowCreated = string(rune(tableMeta)) + "created"
 	rowFeature = string(rune(tableMeta)) + "feature"
+	rowUpgrade = string(rune(tableMeta)) + "upgrade"
 )
 
-var metaRows = []string{rowClock, rowCluster, rowCreated, rowFeature}
+var metaRows = []string{rowClock, rowCluster, rowCreated, rowFeature, rowUpgrade}
 
 // cluster holds the values from ClusterInit.
 type cluster struct {
@@ -43,6 +44,7 @@ func (s *state) initCluster(c command.ClusterInit) command.PlainResult {
 //	"cluster"  set b, id [16], key [32], name s
 //	"created"  last creation index n
 //	"feature"  level n
+//	"upgrade"  index n; only if events were accepted before level 2
 func appendMeta(dst []byte, s *state, id rowID) ([]byte, bool) {
 	switch id.row {
 	case rowClock:
@@ -51,6 +53,8 @@ func appendMeta(dst []byte, s *state, id rowID) ([]byte, bool) {
 		return wire.AppendUint(dst, s.created), true
 	case rowFeature:
 		return wire.AppendUint(dst, s.feature), true
+	case rowUpgrade:
+		return wire.AppendUint(dst, s.upgradeIndex), s.upgradeIndex != 0
 	}
 
 	dst = append(wire.AppendBool(dst, s.cluster.set), s.cluster.id[:]...)
@@ -67,6 +71,10 @@ func readMeta(s *state, id rowID, r *wire.Reader) {
 		s.created = r.Uint()
 	case rowFeature:
 		s.feature = r.Uint()
+	case rowUpgrade:
+		if s.upgradeIndex = r.Uint(); s.upgradeIndex == 0 {
+			r.Fail("an upgrade at index 0")
+		}
 	case rowCluster:
 		s.cluster.set = r.Bool()
 		copy(s.cluster.id[:], r.Raw(len(s.cluster.id)))

@@ -32,6 +32,8 @@ type state struct {
 	cluster cluster
 	forks   []fork // one for each restore, ascending
 	feature uint64
+	// upgradeIndex is the entry that raised the level to 2, or 0 if no event came before it.
+	upgradeIndex uint64
 
 	channels map[uint64]*channel // by creation index
 	names    map[string]*channel
