@@ -20,6 +20,7 @@ type node func(*run) (any, error)
 // run is the state of one evaluation.
 type run struct {
 	missing string // the name of the last field that was missing or null
+	strict  bool   // see strict.go
 	meter
 	in       *Input
 	response *responseInput // only for the shape responseClass
@@ -37,6 +38,7 @@ type compiler struct {
 	literals     meter    // the cost of the numbers in the text
 	patternsCost int      // see maxPatternsCost
 	readsBody    bool     // whether the expression mentions response.body
+	inHas        bool     // whether the operand of has() is being compiled
 	err          error    // the first error found
 }
 
@@ -366,13 +368,18 @@ func (c *compiler) variable(e ast.Expr) node {
 	}
 
 	// The checker has rejected every other name, so this is varData.
-	return func(r *run) (any, error) { return r.in.parsedData() }
+	return (*run).data
 }
 
 // field compiles a.b or has(a.b). The latter is false if b is missing or null.
 func (c *compiler) field(e ast.Expr) node {
 	s := e.AsSelect()
 	name := any(s.FieldName())
+	if s.IsTestOnly() && !c.inHas {
+		c.inHas = true
+		defer func() { c.inHas = false }()
+	}
+
 	if isOptional(s.Operand()) {
 		element := c.element(s.Operand(), s.Operand(), func(*run) (any, error) { return name, nil })
 		if !s.IsTestOnly() {
@@ -386,13 +393,14 @@ func (c *compiler) field(e ast.Expr) node {
 
 	operand := c.container(s.Operand())
 	testOnly := s.IsTestOnly()
+	lookUp := c.lookUpFor(false)
 	return func(r *run) (any, error) {
 		container, err := operand(r)
 		if err != nil {
 			return nil, err
 		}
 
-		v, err := r.unloadedItem(container, name)
+		v, err := lookUp(r, container, name)
 		if testOnly {
 			return v != nil, ignoreMissing(err)
 		}

@@ -148,7 +148,7 @@ func (f *Filter) Match(in *Input) Result {
 	case f.expression == nil:
 		return Result{Verdict: Match}
 	}
-	return f.evaluate(&run{in: in})
+	return f.evaluate(&run{in: in, strict: !in.lenient})
 }
 
 // evaluate runs the filter and returns its verdict. A missing value gives NoMatch, while any other error, a panic or an

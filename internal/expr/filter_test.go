@@ -64,7 +64,7 @@ func TestExpressionsSeeAttributesAndData(t *testing.T) {
 		require.Equal(t, want, verdictOf(t, spec.Selection{Filter: text}, e), text)
 	}
 	e.DataKind = event.DataBinary
-	require.Equal(t, NoMatch, verdictOf(t, spec.Selection{Filter: `data.gift`}, e))
+	require.Equal(t, Failed, verdictOf(t, spec.Selection{Filter: `data.gift`}, e))
 }
 
 func TestEvaluationStopsAtTheCostLimit(t *testing.T) {
@@ -158,7 +158,7 @@ func TestANumberMeansItsValue(t *testing.T) {
 func TestOnlyAMissingOrNullFieldIsNoMatch(t *testing.T) {
 	e := order(`{"null":1,"none":null,"card":"4111","n":0,"list":[],"items":[{"a":null},{},{"a":2}]}`)
 	for _, text := range []string{
-		`data.absent > 1`, `data.none > 1`, `data.none != "a"`, `data.none`, `!data.none`, `data.none.a == 1`, `data.card.a == 1`,
+		`data.absent > 1`, `data.none > 1`, `data.none != "a"`, `data.none`, `!data.none`, `data.none.a == 1`,
 		`data.list[0] == 1`, `data.none.startsWith("a")`, `size(data.none) == 0`, `data.none.all(i, true)`, `has(data.none)`,
 		`!has(data.absent.a)`, `data.none * 2 > 1`, `data.card > 1 && data.absent`, `data.absent && data.card > 1`,
 		`data.items.all(i, i.a == 2)`, `event.extensions.absent == "a"`, `data.absent == null`,
@@ -206,7 +206,7 @@ func TestTheContentTypeDecidesWhatAFilterSees(t *testing.T) {
 		{"application/x-www-form-urlencoded", `n=1&n=2`, Match},
 		{"application/x-www-form-urlencoded; charset=iso-8859-1", `n=1&s=%E9`, Match},
 		{"multipart/form-data; boundary=b", "--b\r\nContent-Disposition: form-data; name=n\r\n\r\n1\r\n--b--", Match},
-		{"text/plain", `{"n":1}`, NoMatch},
+		{"text/plain", `{"n":1}`, Failed},
 		{"application/json", ``, NoMatch},
 		{"application/json", `{"n":1`, Failed},
 		{"application/x-www-form-urlencoded", `payload=%7B%22n`, NoMatch},

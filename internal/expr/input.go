@@ -19,6 +19,9 @@ type Input struct {
 	// valuesCost is the cost of all evaluations of a Value for this event so far.
 	valuesCost uint64
 	committed  int64 // see CommittedAt
+
+	lenient      bool
+	unparsedJSON *bool // nil until a filter asks
 }
 
 // NewInput wraps an event.

@@ -72,14 +72,15 @@ func TestAnOperationLooksAtAllOfItsOperands(t *testing.T) {
 			`data.s.startsWith("lo")`, `data.s.matches("^ll")`, `type(data.zero) == string`, `duration("1s") == duration("2s")`,
 		},
 		"m": {
-			`data.l[2] == 1`, `data.l[data.neg] == 2`, `data.l[18446744073709551616] == 1`, `data.l["a"] == 1`, `data["null"] != 1`, `{"a": 1}.b == 1`,
+			`data.l[2] == 1`, `data.l[data.neg] == 2`, `data.l[18446744073709551616] == 1`, `data["null"] != 1`, `{"a": 1}.b == 1`,
 			`data.absent ? true : true`, `data.absent in [1]`, `data.absent.exists(i, true)`, `data.absent.exists_one(i, true)`, `1 in [1, data.absent]`,
-			`data.l.map(i, i.a) == []`, `[data["null"]].all(i, i)`, `[data["null"]].all(i, i > 1)`, `{"a": data.absent} == {}`,
+			`[{}].map(i, i.a) == []`, `[data["null"]].all(i, i)`, `[data["null"]].all(i, i > 1)`, `{"a": data.absent} == {}`,
 		},
 		"x": {
 			`data.s ? true : true`, `data.s.all(i, true)`, `data.s.filter(i, true) == []`, `1 in data.s`, `size(data.zero) == 0`, `uint(data.neg) == 1`,
 			`1 % data.zero == 0`, `data.l - data.l == []`, `data.l < data.l`, `data.s + data.zero == ""`, `int("1/2") == 0`, `int("0x1") == 1`,
 			`[0, 1].map(i, 1 / i) == []`, `data.zero.startsWith("a")`, `timestamp(data.zero + 0.5) == timestamp(0)`, `has(data.l[0.5].a)`,
+			`data.l["a"] == 1`, `data.l.map(i, i.a) == []`,
 		},
 	} {
 		for _, text := range texts {

@@ -55,6 +55,7 @@ func (c *checker) optionalCall(e ast.Expr, operands []types.Kind) (staticType, b
 func (c *compiler) element(path, container ast.Expr, key node) node {
 	optional := isOptional(path)
 	outer := c.container(container)
+	lookUp := c.lookUpFor(optional)
 	return func(r *run) (any, error) {
 		from, err := outer(r)
 		if err != nil {
@@ -65,7 +66,7 @@ func (c *compiler) element(path, container ast.Expr, key node) node {
 			return nil, err
 		}
 
-		v, err := r.unloadedItem(from, name)
+		v, err := lookUp(r, from, name)
 		if optional {
 			return v, ignoreMissing(err)
 		}

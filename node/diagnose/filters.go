@@ -194,7 +194,7 @@ func (s *Service) checkChannel(ctx context.Context, index uint64) (settled bool)
 func (s *Service) sampleOf(ctx context.Context, channelIndex, count uint64) func() routing.Sample {
 	return sync.OnceValue(func() routing.Sample {
 		applied, _ := s.deps.Machine.Applied()
-		return routing.ReadSample(ctx, s.deps.Reader, channelIndex, applied, count, s.deps.Machine.Calendar())
+		return routing.ReadSample(ctx, s.deps.Reader, s.deps.Machine, channelIndex, applied, count)
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"penstock/fsm"
 	"penstock/internal/humanize"
@@ -59,7 +60,8 @@ func (s *Service) TryExpressions(ctx context.Context, have fsm.ChannelInfo, want
 	defer cancel()
 
 	t := Trial{untried: map[string][]string{}}
-	sample := s.sampleOf(ctx, have.Index, routing.FullSample)
+	read := s.sampleOf(ctx, have.Index, routing.FullSample)
+	sample := sync.OnceValue(func() routing.Sample { return read().AsIfNew(s.deps.Machine) })
 	if have.Accepted > 0 {
 		t.tryAllTypes(&have.Spec, want, sample, consumer)
 	}

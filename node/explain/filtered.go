@@ -26,7 +26,8 @@ func whyNotSelected(ctx context.Context, f found, em fsm.EmitterInfo, consumer b
 		return nextNotSelected + "; its types or filter have changed since, and penstock audit shows how"
 	}
 
-	input := expr.NewInput(f.event)
+	// The event was filtered, so under the rules of its own time nothing has failed, and the lenient rules give the same verdict.
+	input := expr.NewInput(f.event).Lenient(true)
 	types, _ := expr.Compile(spec.Selection{Types: em.Spec.Types}) // only an expression can fail
 	if types.Match(input).Verdict != expr.Match {
 		return fmt.Sprintf("nothing: its type %.100q is not among the emitter's types (%.200s)", f.event.Type, strings.Join(em.Spec.Types, ", "))

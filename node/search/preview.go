@@ -82,7 +82,7 @@ func (s *Service) sampleFor(ctx context.Context, q PreviewQuery) (routing.Sample
 	case q.ChannelIndex == 0:
 		return nil, nil
 	case q.Position.IsZero():
-		return routing.ReadSample(ctx, s.reader, q.ChannelIndex, applied, routing.FullSample, s.machine.Calendar()), nil
+		return routing.ReadSample(ctx, s.reader, s.machine, q.ChannelIndex, applied, routing.FullSample), nil
 	case q.Position.Index < q.ChannelIndex || q.Position.Index > applied:
 		return nil, fmt.Errorf("%w at %s", logread.ErrNoEvent, q.Position)
 	}

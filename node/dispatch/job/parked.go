@@ -73,7 +73,7 @@ func (r *letterReader) correctedFilterDrops(ctx context.Context, it item) (bool,
 	}
 
 	emitter, _ := r.Machine.Emitter(r.job.EmitterRef)
-	result, err := r.gate.Again(ctx, &emitter.Spec, it.Event, it.Accepted)
+	result, err := r.gate.Again(ctx, &emitter.Spec, it.Event, it.Position, it.Accepted)
 	return err == nil && result.Verdict == expr.NoMatch, err
 }
 

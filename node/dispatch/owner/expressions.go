@@ -42,7 +42,7 @@ func (s *source) markFailed(ctx context.Context, b *emit.Batch, failed []uint64)
 			continue
 		}
 
-		result, err := gate.Again(ctx, &s.emitter, d.Event, d.Accepted)
+		result, err := gate.Again(ctx, &s.emitter, d.Event, d.Position, d.Accepted)
 		if err != nil {
 			return nil, err
 		}

@@ -117,7 +117,7 @@ func (t *turn) decideGroup(ctx context.Context, group []*emitterFilter) {
 			return false
 		}
 
-		in := expr.NewInput(e).CommittedAt(cal.LimitFrom(n.Request.StampOf(n.I)))
+		in := InputAt(t.deps.Machine, e, n.Position()).CommittedAt(cal.LimitFrom(n.Request.StampOf(n.I)))
 		invalid := n.Request.Envelope(n.I).Flags&event.FlagPoison != 0
 		for _, x := range active {
 			// Stopping inside an event divides the group, so it is the last resort.

@@ -225,7 +225,7 @@ func TestOnlyTheNamedFiltersJudgeARestoredCopy(t *testing.T) {
 		_, failed := b.Machine.Excluded(emitter.EmitterRef, fsm.Batch{First: 1, Last: 1})
 		require.Equal(t, want == expr.Failed, len(failed) > 0, name)
 
-		again, err := NewWorkers().Gate(b.Machine, emitter.EmitterRef).Again(t.Context(), &emitter.Spec, e, 0)
+		again, err := NewWorkers().Gate(b.Machine, emitter.EmitterRef).Again(t.Context(), &emitter.Spec, e, event.Position{}, 0)
 		require.NoError(t, err)
 		require.Equal(t, want, again.Verdict, name)
 	}

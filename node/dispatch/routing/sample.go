@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"penstock/event"
-	"penstock/internal/calendar"
+	"penstock/fsm"
 	"penstock/internal/expr"
 	"penstock/internal/limit/cores"
 	"penstock/internal/spec"
@@ -38,10 +38,11 @@ type SampledEvent struct {
 const FullSample = math.MaxUint64
 
 // ReadSample looks at the latest count events up to the log index applied. After an error it returns those that it has.
-func ReadSample(ctx context.Context, reader *logread.Reader, channelIndex, applied, count uint64, cal calendar.Calendar) (sample Sample) {
+func ReadSample(ctx context.Context, reader *logread.Reader, m *fsm.Machine, channelIndex, applied, count uint64) (sample Sample) {
 	ctx, cancel := context.WithTimeout(ctx, sampleTime)
 	defer cancel()
 
+	cal := m.Calendar()
 	in := logread.Range{ChannelIndex: channelIndex, Lowest: channelIndex, Until: math.MaxInt64}
 	var request *logread.Request
 	bytes := 0
@@ -67,13 +68,22 @@ func ReadSample(ctx context.Context, reader *logread.Reader, channelIndex, appli
 			}
 
 			if e.Addressees() == "" && request.Envelope(it.I).Flags&event.FlagPoison == 0 {
-				input := expr.NewInput(e).CommittedAt(cal.LimitFrom(request.StampOf(it.I)))
+				input := InputAt(m, e, it.Position()).CommittedAt(cal.LimitFrom(request.StampOf(it.I)))
 				sample = append(sample, SampledEvent{e.Type, it.Position(), input})
 			}
 		}
 		at = next
 	}
 	return sample
+}
+
+// AsIfNew makes filters judge the sample like events that are accepted from now on, and returns it.
+func (s Sample) AsIfNew(m *fsm.Machine) Sample {
+	lenient := m.PredatesLevel2(math.MaxUint64)
+	for _, e := range s {
+		e.input.Lenient(lenient)
+	}
+	return s
 }
 
 // Try runs a selection on a sample. It takes one long turn on the worker of the searches, so it delays no channel, and an

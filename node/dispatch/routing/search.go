@@ -41,8 +41,8 @@ func (w *Workers) SearchFilter(ctx context.Context, expression string) (*SearchF
 }
 
 // Match decides one event. It releases the request's core, because it may wait for the worker. It fails only if ctx
-// ends.
+// ends. A search drops nothing, so it takes an event of another shape for one that doesn't match.
 func (f *SearchFilter) Match(ctx context.Context, e event.Event) (expr.Result, error) {
 	cores.Leave(ctx)
-	return f.turn.evaluate(ctx, f.workers, searches, &f.selector, expr.NewInput(e))
+	return f.turn.evaluate(ctx, f.workers, searches, &f.selector, expr.NewInput(e).Lenient(true))
 }

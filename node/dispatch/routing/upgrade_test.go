@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/expr"
 	"penstock/internal/spec"
@@ -51,7 +52,7 @@ func TestAGateDecidesNoReplayWithAFilterOfALaterRelease(t *testing.T) {
 
 	var job fsm.Job
 	job.Filter = laterExpression
-	_, err := g.Event(t.Context(), &job, testbed.Event("a"))
+	_, err := g.Event(t.Context(), &job, testbed.Event("a"), event.Position{})
 
 	require.ErrorIs(t, err, expr.ErrUnsupported)
 }

@@ -6,6 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"penstock/event"
+	"penstock/fsm"
 	"penstock/internal/expr"
 	"penstock/internal/limit/semaphore"
 	"penstock/internal/spec"
@@ -55,6 +57,12 @@ func (w *Workers) Check() error {
 		}
 	}
 	return nil
+}
+
+// InputAt returns the event at a position as filters see it. The rules are those of the feature level at which it was accepted,
+// so that its verdict is the same for every owner, replay and explanation.
+func InputAt(m *fsm.Machine, e event.Event, at event.Position) *expr.Input {
+	return expr.NewInput(e).Lenient(m.PredatesLevel2(at.Index))
 }
 
 // selector is a selection that is compiled on first use, so that compiling takes its channel's worker too.

@@ -144,7 +144,7 @@ func TestHostileChannelsDoNotMakeEachEventOfAReplayWait(t *testing.T) {
 		honest := x.Emitter("honest", "e0").Spec
 		gate, began := x.workers.Gate(x.Machine, x.Emitter("honest", "e0").EmitterRef), time.Now()
 		for range 1000 {
-			_, err := gate.Again(t.Context(), &honest, testbed.Event("e"), 0)
+			_, err := gate.Again(t.Context(), &honest, testbed.Event("e"), event.Position{}, 0)
 			require.NoError(t, err)
 		}
 

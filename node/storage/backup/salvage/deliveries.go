@@ -127,7 +127,7 @@ func (c *Channel) fateOf(d *Delivery, s *selector) (Fate, error) {
 			return unwanted, nil
 		}
 
-		verdict, err := s.decide(selection, d.event)
+		verdict, err := s.decide(selection, expr.NewInput(d.event).Lenient(c.machine.PredatesLevel2(d.item.Position().Index)))
 		if err != nil || (verdict == expr.NoMatch && !d.invalid()) {
 			return unwanted, err
 		}
@@ -155,7 +155,7 @@ type selector struct {
 	compiled  *expr.Filter
 }
 
-func (s *selector) decide(selection spec.Selection, e event.Event) (expr.Verdict, error) {
+func (s *selector) decide(selection spec.Selection, in *expr.Input) (expr.Verdict, error) {
 	if s.compiled == nil || !s.selection.Equal(selection) {
 		compiled, err := expr.Compile(selection)
 		if err != nil {
@@ -163,7 +163,7 @@ func (s *selector) decide(selection spec.Selection, e event.Event) (expr.Verdict
 		}
 		*s = selector{selection: selection, compiled: compiled}
 	}
-	return s.compiled.Match(expr.NewInput(e)).Verdict, nil
+	return s.compiled.Match(in).Verdict, nil
 }
 
 // Copies visits each event that has a delivery to restore, in order. One copy serves all of its emitters, so the restored
