@@ -74,7 +74,7 @@ func TestAttributesWithoutEffectReadBackAsSet(t *testing.T) {
 		require.NotContains(t, read(), "KmsDataKeyReusePeriodSeconds")
 
 		for name, value := range map[string]string{
-			"SqsManagedSseEnabled": "true", "MessageRetentionPeriod": "60", "KmsDataKeyReusePeriodSeconds": "300", "Policy": `{ "Statement": [] }`,
+			"KmsDataKeyReusePeriodSeconds": "300", "Policy": `{ "Statement": [] }`,
 		} {
 			q.must("SetQueueAttributes", withAttribute(name, value))
 			require.Equal(t, value, read()[name])

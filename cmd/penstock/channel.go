@@ -404,7 +404,7 @@ func printWithoutEffect(w io.Writer, channel json.RawMessage) {
 	}
 
 	for _, e := range c.Emitters {
-		for _, line := range sqs.WithoutEffect(e.Queue) {
+		for _, line := range sqs.WithoutEffect(&e) {
 			row(w, "has no effect:", line)
 		}
 	}

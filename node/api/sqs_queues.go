@@ -196,6 +196,9 @@ func (c *sqsCall) Delete(ctx context.Context, q sqs.Queue) error {
 	return c.changeError(prob)
 }
 
+// EnforcesRetention implements sqs.Directory.
+func (c *sqsCall) EnforcesRetention() bool { return c.deps.Machine.EnforcesRetention() }
+
 // changeError converts the outcome of a change to a channel into an error of sqs.Directory.
 func (c *sqsCall) changeError(prob *problem) error {
 	if prob != nil && prob.kind() == apitype.KindPrecondition {

@@ -21,6 +21,8 @@ const (
 	dedupScope   = "DeduplicationScope"
 	fifoQueue    = "FifoQueue"
 	retention    = "MessageRetentionPeriod"
+	encrypted    = "SqsManagedSseEnabled"
+	kmsKey       = "KmsMasterKeyId"
 	created      = "CreatedTimestamp"
 	modified     = "LastModifiedTimestamp"
 )
@@ -49,27 +51,31 @@ var queueAttributes = map[string]queueAttribute{
 	modified:                        {},
 	spec.RedriveAllowPolicy:         {check: checkRedriveAllow},
 
-	// Frameworks set these on every queue. Unlike SQS, a new queue does not report encryption.
+	// Frameworks set these on every queue. The retention has an effect only once a client has set it; see enforceRetention.
 	retention:                      {check: between(60, 1_209_600), standard: "345600", instead: "no message expires"},
 	"FifoThroughputLimit":          {check: oneOf("perQueue", "perMessageGroupId"), standard: "perQueue", onlyFIFO: true, instead: "only quotas limit the throughput"},
-	"SqsManagedSseEnabled":         {check: oneOf("true", "false"), standard: "false", instead: "nothing is encrypted; encrypt the nodes' disks"},
 	"KmsDataKeyReusePeriodSeconds": {check: between(60, 86_400), instead: "KMS is not used"},
 	"Policy":                       {check: checkPolicy, instead: "only the roles of the token file grant access"},
 
-	// This would promise a protection that does not exist. Only a channel's YAML can store one.
-	"KmsMasterKeyId": {check: onlyEmpty("Penstock does not encrypt with KMS; encrypt the nodes' disks"), instead: "KMS is not used"},
+	// These would promise a protection that does not exist. An earlier release or a channel's YAML may have stored them, but
+	// they never read back.
+	encrypted: {check: checkUnencrypted, get: always("false"), standard: "false", instead: "nothing is encrypted; encrypt the nodes' disks"},
+	kmsKey:    {check: onlyEmpty("Penstock does not encrypt with KMS; encrypt the nodes' disks"), get: always(""), instead: "KMS is not used"},
 }
 
-// WithoutEffect describes the attributes of a queue that read back as set, but do nothing. It has one line for each, in
-// the order of their names. The retention is always among them, because SQS clients see one even if nobody has set it.
-func WithoutEffect(q *spec.Queue) (lines []string) {
-	if q == nil || q.SQS == nil {
+// WithoutEffect describes the attributes that a queue stores, but that do nothing. It has one line for each, in the order of
+// their names. The retention is among them even if nobody has set it, because SQS clients see one, unless messages expire.
+func WithoutEffect(e *spec.Emitter) (lines []string) {
+	if e.Queue == nil || e.Queue.SQS == nil {
 		return nil
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(queueAttributes)) {
-		instead := queueAttributes[name].instead
-		if instead != "" && (q.SQS.Attributes[name] != "" || name == retention) {
+		isIdle := e.Queue.SQS.Attributes[name] != ""
+		if name == retention {
+			isIdle = e.ExpireAfter == 0
+		}
+		if instead := queueAttributes[name].instead; instead != "" && isIdle {
 			lines = append(lines, name+": "+instead)
 		}
 	}
@@ -127,9 +133,9 @@ func (c *call) getAttributes(ctx context.Context) (any, error) {
 }
 
 // applyAttributes sets the request's attributes in a draft.
-func (r *Request) applyAttributes(q Queue) error {
-	for _, name := range slices.Sorted(maps.Keys(r.Attributes)) {
-		a, value := queueAttributes[name], r.Attributes[name]
+func (c *call) applyAttributes(q Queue) error {
+	for _, name := range slices.Sorted(maps.Keys(c.Attributes)) {
+		a, value := queueAttributes[name], c.Attributes[name]
 		if lower := strings.ToLower(value); lower == "true" || lower == "false" {
 			value = lower
 		}
@@ -141,6 +147,8 @@ func (r *Request) applyAttributes(q Queue) error {
 		case misplaced && value == "false":
 		case misplaced:
 			return attributeName.Errorf("Attributes: only a FIFO queue, whose name ends in .fifo, has %s", name)
+		case name == encrypted && value == q.stored(name):
+			// Frameworks repeat their attributes at each start, which must keep working for a queue of an earlier release.
 		case a.check(value) != "":
 			return attributeValue.Errorf("Attributes[%s]: %.64q: %s", name, value, a.check(value))
 		case a.set != nil:
@@ -151,7 +159,30 @@ func (r *Request) applyAttributes(q Queue) error {
 			q.SQS.Attributes[name] = value
 		}
 	}
+
+	c.enforceRetention(q)
 	return nil
+}
+
+// enforceRetention lets a draft's messages expire if this request sets the retention. A stored or a default one stays without
+// effect, because it would otherwise delete backlogs at the upgrade.
+func (c *call) enforceRetention(q Queue) {
+	if period, err := strconv.Atoi(c.Attributes[retention]); err == nil && c.engine.EnforcesRetention() {
+		q.Emitter.ExpireAfter = spec.Duration(time.Duration(period) * time.Second)
+	}
+}
+
+// sameAttributes reports whether two versions of a queue have the same attributes, with the same effect.
+func (r *Request) sameAttributes(a, b Queue) bool {
+	return maps.Equal(r.attributesOf(a), r.attributesOf(b)) && a.Emitter.ExpireAfter == b.Emitter.ExpireAfter
+}
+
+func always(value string) func(*Request, Queue) string {
+	return func(*Request, Queue) string { return value }
+}
+
+func checkUnencrypted(value string) string {
+	return unless(value == "false", "want false, because Penstock does not encrypt messages; encrypt the nodes' disks")
 }
 
 func duration(limit time.Duration, field func(Queue) *spec.Duration) queueAttribute {

@@ -28,6 +28,8 @@ type Directory interface {
 	Put(ctx context.Context, c *spec.Channel, version uint64, routine bool) error
 	// Delete removes the queue's channel with all its events, if it is still that of q. Otherwise it returns ErrChanged.
 	Delete(ctx context.Context, q Queue) error
+	// EnforcesRetention reports whether a retention that a client sets now takes effect.
+	EnforcesRetention() bool
 }
 
 // Messages works on a queue that was found for the matching use. A nil error means committed.

@@ -141,7 +141,7 @@ func (c *call) put(ctx context.Context, want Queue) error {
 		}
 	}
 
-	onlyTags := maps.Equal(c.attributesOf(want), c.attributesOf(c.queue))
+	onlyTags := c.sameAttributes(want, c.queue)
 
 	stored := want.SQS.Attributes
 	now := strconv.FormatInt(time.Now().Unix(), 10)
@@ -182,7 +182,7 @@ func (c *call) change(ctx context.Context, edit func(Queue) error) error {
 	if err := cmp.Or(c.requireCreated(), edit(want)); err != nil {
 		return err
 	}
-	if maps.Equal(c.attributesOf(want), c.attributesOf(c.queue)) && maps.Equal(want.SQS.Tags, c.queue.SQS.Tags) {
+	if c.sameAttributes(want, c.queue) && maps.Equal(want.SQS.Tags, c.queue.SQS.Tags) {
 		return nil
 	}
 	return c.put(ctx, want)

@@ -49,6 +49,7 @@ func (*echo) Queue(_ context.Context, name string, _ Use) (Queue, error) {
 func (*echo) Queues(context.Context) ([]Queue, error) {
 	return []Queue{newQueue("b"), newQueue("a")}, nil
 }
+func (*echo) EnforcesRetention() bool                      { return true }
 func (*echo) Delete(context.Context, Queue) error          { return nil }
 func (*echo) Purge(context.Context, Queue) error           { return nil }
 func (*echo) Count(context.Context, Queue) (Counts, error) { return Counts{}, nil }

@@ -18,7 +18,6 @@ resource "aws_sqs_queue" "dead" {
   name                      = "dead.fifo"
   fifo_queue                = true
   message_retention_seconds = 1209600
-  sqs_managed_sse_enabled   = true
 }
 
 resource "aws_sqs_queue_redrive_allow_policy" "dead" {
