@@ -16,9 +16,12 @@ import (
 const (
 	ExtensionIndex   = "penstockindex"
 	ExtensionOrdinal = "penstockordinal"
-	// ExtensionAccepted is the time of acceptance. Only a reader that asks for it gets it.
+	// ExtensionAccepted is the time of acceptance. Only files and a reader that asks for it get it.
 	ExtensionAccepted = "penstockaccepted"
 )
+
+// ExtensionOrder is the event's sequence number in a line of a file emitter, beside ExtensionAccepted. Ingest drops it too.
+const ExtensionOrder = "penstockorder"
 
 // ExtensionInvalid holds the reason why a record could not become an event (see Invalid). Ingest drops it too.
 const ExtensionInvalid = "penstockinvalid"
@@ -129,7 +132,7 @@ func (e *Event) addExtension(name, value string, kind ExtensionKind) *Error {
 // isOwn reports whether the extension is reserved for the server.
 func isOwn(name string) bool {
 	switch name {
-	case ExtensionIndex, ExtensionOrdinal, ExtensionAccepted, ExtensionInvalid, ExtensionHeaders:
+	case ExtensionIndex, ExtensionOrdinal, ExtensionAccepted, ExtensionOrder, ExtensionInvalid, ExtensionHeaders:
 		return true
 	}
 	return strings.HasPrefix(name, ExtensionQueue)

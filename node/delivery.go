@@ -183,7 +183,16 @@ func (n *Node) sinkDeps() factory.Deps {
 		AWSNodeRole:    n.cfg.Emitters.AWSNodeRole,
 		Postponer:      queue.Postponer{Service: n.queues, Clock: n.cluster.Now},
 		Calendar:       n.machine.Calendar,
+		AcceptedAt:     n.acceptedAt,
 	}
+}
+
+// acceptedAt implements file.AcceptedAt.
+func (n *Node) acceptedAt(d *sink.Delivery) string {
+	if n.machine.PredatesLevel2(d.Position.Index) {
+		return ""
+	}
+	return n.machine.Calendar().Timestamp(d.Accepted)
 }
 
 // checkSettings implements api.Deps.CheckSettings.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"penstock/emit/stdout"
 	"penstock/internal/chaos"
 	"penstock/node"
 	"penstock/node/config"
@@ -146,6 +147,11 @@ func (a *app) serve(ctx context.Context, file string, overrides map[string]strin
 	}
 	defer chaos.Start(settings, logger, a.logBuffer.Flush)()
 
+	payloads, err := stdout.OfProcess(a.payloadOut())
+	if err != nil {
+		return err
+	}
+
 	ctx, hurry, stop := untilSignalled(ctx)
 	defer stop()
 	manager := &notifier{socket: a.getenv("NOTIFY_SOCKET"), log: logger}
@@ -169,7 +175,7 @@ func (a *app) serve(ctx context.Context, file string, overrides map[string]strin
 		Logger:    logger,
 		LogBuffer: a.logBuffer,
 		Level:     &level,
-		Stdout:    a.payloadOut(),
+		Stdout:    payloads,
 		Hurry:     hurry,
 		Version:   version,
 		Traces:    true,

@@ -49,6 +49,8 @@ type Deps struct {
 	Scan time.Duration
 	// FS is the file system of file emitters; nil means the real one.
 	FS vfs.FS
+	// AcceptedAt, if set, dates the lines of file emitters.
+	AcceptedAt file.AcceptedAt
 
 	// Network is the network that webhooks use; nil means the real one.
 	Network vnet.Network
@@ -164,7 +166,12 @@ func sinkOfKind(e spec.Emitter, deps Deps, onPanic sink.OnPanic) (sink.Sink, err
 		if err != nil {
 			return nil, err
 		}
-		return file.Open(cmp.Or[vfs.FS](deps.FS, vfs.OS), dir, deps.NodeID)
+		files, err := file.Open(cmp.Or[vfs.FS](deps.FS, vfs.OS), dir, deps.NodeID)
+		if err != nil {
+			return nil, err
+		}
+		files.AcceptedAt = deps.AcceptedAt
+		return files, nil
 	case e.Kind == spec.KindPlugin && e.Plugin != nil && deps.Plugins != nil:
 		return deps.Plugins.Open(e, deps.Sender)
 	case e.Kind == spec.KindQueue && deps.Queue != nil:

@@ -26,12 +26,16 @@ import (
 	"syscall"
 
 	"penstock/emit/sink"
+	"penstock/event"
 	"penstock/internal/delivery"
 	"penstock/internal/vfs"
 )
 
 // Sink writes under one directory.
 type Sink struct {
+	// AcceptedAt, if set before the first delivery, adds the time of acceptance and the order to each line.
+	AcceptedAt AcceptedAt
+
 	fs   vfs.FS
 	dir  string
 	node string
@@ -136,7 +140,7 @@ func (s *Sink) write(ctx context.Context, b *sink.Batch) (err error) {
 		}
 	}()
 
-	if err := writeAndClose(ctx, f, b.Deliveries); err != nil {
+	if err := s.writeAndClose(ctx, f, b.Deliveries); err != nil {
 		return fmt.Errorf("write: %w", bare(err))
 	}
 
@@ -157,10 +161,10 @@ func (s *Sink) write(ctx context.Context, b *sink.Batch) (err error) {
 }
 
 // writeAndClose makes the lines durable in f. It closes f even if it panics.
-func writeAndClose(ctx context.Context, f vfs.File, deliveries []sink.Delivery) (err error) {
+func (s *Sink) writeAndClose(ctx context.Context, f vfs.File, deliveries []sink.Delivery) (err error) {
 	defer func() { err = cmp.Or(err, f.Close()) }()
 
-	if err := writeLines(ctx, vfs.NewPieceWriter(f), deliveries); err != nil {
+	if err := s.writeLines(ctx, vfs.NewPieceWriter(f), deliveries); err != nil {
 		return err
 	}
 	return f.Sync()
@@ -174,24 +178,26 @@ const pieceBytes = 256 << 10
 var pieces = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, pieceBytes) }}
 
 // writeLines writes each event as a line, piece by piece.
-func writeLines(ctx context.Context, f io.Writer, deliveries []sink.Delivery) error {
+func (s *Sink) writeLines(ctx context.Context, f io.Writer, deliveries []sink.Delivery) error {
 	w := pieces.Get().(*bufio.Writer)
 	defer pieces.Put(w)
 	w.Reset(f)
 	defer w.Reset(nil)
 
+	var added []event.Extension
 	for i := range deliveries {
 		if ctx.Err() != nil {
 			return errCutOff
 		}
 		e := &deliveries[i].Event
+		added = s.attributesOf(added[:0], &deliveries[i])
 
 		// Encode straight into the writer's buffer if the line fits.
 		line := w.AvailableBuffer()
-		if n := e.StructuredSize() + 1; cap(line) < n {
+		if n := e.StructuredSize() + addedBytes; cap(line) < n {
 			line = make([]byte, 0, n)
 		}
-		if _, err := w.Write(append(e.AppendStructured(line), '\n')); err != nil {
+		if _, err := w.Write(append(e.AppendStructured(line, added...), '\n')); err != nil {
 			return err
 		}
 	}

@@ -409,7 +409,7 @@ func TestALargeBatchIsWrittenInPieces(t *testing.T) {
 		most = max(most, len(b))
 		return len(b), nil
 	})
-	require.NoError(t, writeLines(t.Context(), lines, c.Deliveries[:5000]))
+	require.NoError(t, new(Sink).writeLines(t.Context(), lines, c.Deliveries[:5000]))
 	require.Less(t, most, pieceBytes+2000)
 
 	// Cancel the next attempt at its first write.
