@@ -32,8 +32,9 @@ func (m *Machine) ReachOf(channelIndex uint64, start string, now int64) Reach {
 	asked, _ := strconv.ParseUint(start, 10, 64) // 0 for earliest
 	from := max(asked, horizon, c.kept(m.mu.keepCutoff(c, now)))
 
+	// Another emitter's floor point may lie inside a stretch, so only the entries before it count.
 	entry, deltas, anyBefore := c.points.stretch(func(p *point) bool { return p.seq < first.seq })
-	if anyBefore && deltas.last(entry, noIndex) >= from {
+	if anyBefore && deltas.last(entry, first.index-1) >= from {
 		reach.MissedFrom = from
 	}
 	return reach

@@ -60,6 +60,8 @@ type Options struct {
 
 	// GossipKeys overrides cluster.gossip_keys, for a cluster in one process with temporary keys.
 	GossipKeys [][]byte
+	// OneDisk means that all nodes of the cluster share a disk, as in "penstock dev". No configuration sets it.
+	OneDisk bool
 	// Demo gives the console a button for the destination of "penstock dev --demo". No configuration sets it.
 	Demo console.Demo
 	// Secrets, if set, replaces the store that emitters.secret_dirs and emitters.secret_env describe. Don't combine it with

@@ -44,6 +44,7 @@ func (n *Node) openAPI() {
 		AccessLog:         n.accessLog,
 		OpenMetrics:       n.cfg.Auth.OpenMetrics,
 		CheckSettings:     n.checkSettings,
+		OneDisk:           n.opts.OneDisk,
 		InDataDir:         n.sinkDeps().InDataDir,
 		Cluster:           vacating{n.cluster, n.vacancy()},
 		Machine:           n.machine,

@@ -252,6 +252,7 @@ func (a *app) dev(ctx context.Context, o devOptions, logger *slog.Logger) error 
 				Logger:     logger,
 				LogBuffer:  a.logBuffer,
 				GossipKeys: keys,
+				OneDisk:    true,
 				Stdout:     payloads,
 				Host:       storage.Host{MemoryBytes: availableMemory() / int64(len(configs))},
 				Network:    ports,

@@ -1,6 +1,7 @@
 package test
 
 import (
+	"regexp"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -60,7 +61,10 @@ func TestReplaysAndNewEmittersAreNotTakenForDuplicates(t *testing.T) {
 	require.NoError(t, c.Send([]suite.Map{suite.Event(8)}))
 	c.WaitFor("only the lake's backlog", func(l suite.Ledger) bool { return pending(l) == 1 })
 	apply(picky, lake)
-	apply(picky, lake, table("other"))
+
+	// The channel still has earlier events, which only a replay reaches, so the start names the last one.
+	indexes := regexp.MustCompile(`"penstockindex": *(\d+)`).FindAllStringSubmatch(run("tail", "test", "--output", "json"), -1)
+	apply(picky, lake, table("other").With(suite.Map{"start": indexes[len(indexes)-1][1]}))
 	db.WaitFor(`SELECT count(*) = 2 FROM other WHERE ce_id = '8'`)
 }
 

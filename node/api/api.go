@@ -139,7 +139,9 @@ type Deps struct {
 	CheckSettings func(*spec.Channel) error
 	// InDataDir reports whether an emitter writes its files into the data directory.
 	InDataDir func(spec.Emitter) bool
-	Plugins   *pluginhost.Host
+	// OneDisk means that all nodes share a disk, so the cluster is not meant to survive its loss.
+	OneDisk bool
+	Plugins *pluginhost.Host
 
 	// OpenMetrics serves /metrics without a token.
 	OpenMetrics bool

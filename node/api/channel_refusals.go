@@ -73,12 +73,14 @@ func (a channelAPI) checkPrefixes(have fsm.ChannelInfo, want *spec.Channel) *pro
 }
 
 // checkDirectory refuses to put a cluster's files on one node's disk, whose loss the cluster is meant to survive. A single node
-// has everything on that disk anyway.
+// has everything on that disk anyway, and so has "penstock dev".
 func (a channelAPI) checkDirectory(old, e *spec.Emitter) *problem {
-	if !a.deps.InDataDir(*e) || e.Accepts(spec.WarningLocalFiles) || len(a.deps.Cluster.Members()) <= 1 {
+	if !a.deps.InDataDir(*e) || e.Accepts(spec.WarningLocalFiles) {
 		return nil
 	}
-	if old.File != nil && old.File.Directory == e.File.Directory {
+
+	isUnchanged := old.File != nil && old.File.Directory == e.File.Directory
+	if isUnchanged || a.deps.OneDisk || len(a.deps.Cluster.Members()) <= 1 {
 		return nil
 	}
 

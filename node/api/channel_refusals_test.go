@@ -152,3 +152,29 @@ func TestTheTrialNamesTheEventsThatNewTypesLeaveOut(t *testing.T) {
 		require.Empty(t, warnings("", old, emitter("new", `"order.placed"`)))
 	})
 }
+
+func TestAStartAtTheFirstPendingEventIsAccepted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		const old = `{"name":"old","kind":"stdout"}`
+		s.putUnordered("", "").ok(nil)
+		s.Send("orders", "earlier")
+		s.putUnordered("", `,"emitters":[`+old+`]`).ok(nil)
+		pending := s.Send("orders", "pending").Index
+
+		starting := func(start any) string {
+			return fmt.Sprintf(`,"emitters":[%s,{"name":"new","kind":"stdout","start":"%v"}]`, old, start)
+		}
+		s.putUnordered("", starting("earliest")).problem(409, "conflict")
+		s.putUnordered("", starting(pending)).ok(nil)
+		require.EqualValues(t, 1, s.Emitter("orders", "new").Pending)
+	})
+}
+
+func TestNodesOnOneDiskTakeFilesInTheDataDirectory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSurface(t)
+		s.api.deps.OneDisk = true
+		s.putUnordered("", `,"emitters":[{"name":"e","kind":"file"}]`).ok(nil)
+	})
+}
