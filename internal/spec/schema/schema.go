@@ -177,6 +177,12 @@ func (noLoader) Load(url string) (any, error) {
 // The cost of a check is not known in advance, so Check tries it without a slot, then in a normal slot, and finally in a
 // slot for long work, each time with a larger budget.
 func (s *Schema) Check(ctx context.Context, doc any) error {
+	return s.CheckDecoded(ctx, doc, func() any { return doc })
+}
+
+// CheckDecoded is Check for a value that decodeAgain can reproduce. A decoded value takes up to fifty times the memory of its
+// text, and any number of requests may wait for a slot, so it drops the value before each wait. The caller must not keep it either.
+func (s *Schema) CheckDecoded(ctx context.Context, doc any, decodeAgain func() any) error {
 	// Compiling another copy needs a slot, so try without one only if a copy is idle.
 	began := time.Now()
 	result := errSlow
@@ -195,12 +201,13 @@ func (s *Schema) Check(ctx context.Context, doc any) error {
 	if err := cores.Step(ctx); err != nil {
 		return fmt.Errorf("%w: %w", ErrUnchecked, err)
 	}
+	doc = decodeAgain()
 	result = s.check(ctx, doc, quickSteps, time.Now().Add(quickTime))
 	if !overBudget(result) {
 		return result
 	}
 
-	if err := cores.Long(ctx, func() { result = s.check(ctx, doc, maxSteps, time.Time{}) }); err != nil {
+	if err := cores.Long(ctx, func() { result = s.check(ctx, decodeAgain(), maxSteps, time.Time{}) }); err != nil {
 		return fmt.Errorf("%w: %w", ErrUnchecked, err)
 	}
 	if overBudget(result) {

@@ -74,7 +74,7 @@ func (r rules) apply(ctx context.Context, e *event.Event) (*Violation, error) {
 		return &Violation{Field: "data", Reason: doc.err.Error()}, nil
 	}
 
-	err := compiled.Check(ctx, doc.value)
+	err := compiled.CheckDecoded(ctx, doc.value, func() any { return documentOf(e).value })
 	if err == nil || errors.Is(err, schema.ErrUnchecked) {
 		return nil, err
 	}
