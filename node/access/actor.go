@@ -30,7 +30,7 @@ type Actor struct {
 	claims  claims
 	expires time.Time     // zero for never
 	leeway  time.Duration // how long the actor outlives its credential; see grantLeeway
-	local   bool          // an anonymous caller on loopback
+	local   bool          // an anonymous caller on this machine
 	revoked string        // of an anonymous caller: the name that its token had before it left the token file
 	expired string        // of an anonymous caller: the name of its token, which has expired
 

@@ -103,7 +103,7 @@ func (g *Authorizer) Allow(a Actor, need Need, channel string) error {
 
 	if !g.Enabled() {
 		if need.Privileged() && !a.local {
-			return fmt.Errorf("%w: with no token and no issuer configured this route responds on loopback only", ErrForbidden)
+			return fmt.Errorf("%w: with no token and no issuer configured this route responds on loopback only, and not through a proxy", ErrForbidden)
 		}
 		return nil
 	}

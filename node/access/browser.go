@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"penstock/internal/browser"
+	"penstock/internal/limit/unauthenticated"
 )
 
 var errSite = fmt.Errorf("%w: a browser's requests need a token, unless they show that they come from this node's own pages", ErrForbidden)
@@ -26,14 +27,29 @@ func (g *Authorizer) checkOpen(r *http.Request) error {
 	return nil
 }
 
-// ownName reports whether the host is safe from DNS rebinding: an IP address, or a name of this node.
-func (g *Authorizer) ownName(hostPort string) bool {
+// isLocal reports whether the caller is on this machine. A proxy or a tunnel connects from loopback too, but usually adds a
+// header, or passes on a name from auth.allowed_hosts.
+func (g *Authorizer) isLocal(r *http.Request) bool {
+	if !unauthenticated.IsLoopback(unauthenticated.Address(r.RemoteAddr)) || unauthenticated.Proxied(r) {
+		return false
+	}
+
+	host := hostOf(r.Host)
+	isPublicName := slices.ContainsFunc(g.cfg.Hosts, func(name string) bool { return strings.EqualFold(host, name) })
+	return !isPublicName || strings.EqualFold(host, "localhost") || unauthenticated.IsLoopback(host)
+}
+
+func hostOf(hostPort string) string {
 	host := hostPort
 	if h, _, err := net.SplitHostPort(hostPort); err == nil {
 		host = h
 	}
-	host = strings.TrimSuffix(strings.Trim(host, "[]"), ".")
+	return strings.TrimSuffix(strings.Trim(host, "[]"), ".")
+}
 
+// ownName reports whether the host is safe from DNS rebinding: an IP address, or a name of this node.
+func (g *Authorizer) ownName(hostPort string) bool {
+	host := hostOf(hostPort)
 	if host == "" || net.ParseIP(host) != nil || strings.EqualFold(host, "localhost") {
 		return true
 	}

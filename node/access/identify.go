@@ -49,7 +49,9 @@ func (g *Authorizer) Recognize(r *http.Request) Actor {
 // verify.
 func (g *Authorizer) identify(r *http.Request, verify func(token, address string) (*oidc.Identity, error)) (Actor, error) {
 	if !g.Enabled() {
-		return anonymousActor(r), g.checkOpen(r)
+		actor := anonymousActor(r)
+		actor.local = g.isLocal(r)
+		return actor, g.checkOpen(r)
 	}
 
 	header := r.Header.Values("Authorization")
@@ -91,8 +93,7 @@ func (g *Authorizer) oidcActor(id *oidc.Identity) Actor {
 }
 
 func anonymousActor(r *http.Request) Actor {
-	address := unauthenticated.Address(r.RemoteAddr)
-	return Actor{Name: "anonymous@" + address, local: unauthenticated.IsLoopback(address)}
+	return Actor{Name: "anonymous@" + unauthenticated.Address(r.RemoteAddr)}
 }
 
 // bearer returns the token in the Authorization header, or "" unless there is exactly one.

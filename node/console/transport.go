@@ -6,6 +6,8 @@ import (
 	"io"
 	"net/http"
 	"time"
+
+	"penstock/internal/limit/unauthenticated"
 )
 
 // transport passes a client's requests to the API's handler as if the browser had sent them. It forwards none of the
@@ -30,6 +32,9 @@ func (t transport) RoundTrip(out *http.Request) (*http.Response, error) {
 	in.Host = t.browser.Host
 	in.TLS = t.browser.TLS
 	in.RequestURI = out.URL.RequestURI()
+	if unauthenticated.Proxied(t.browser) {
+		in.Header.Set("Forwarded", "for=unknown") // or a node without tokens would take the visitor for a local admin
+	}
 	if in.Body == nil {
 		in.Body = http.NoBody
 	}
