@@ -13,6 +13,7 @@ type Channel struct {
 	Accepted uint64       `json:"accepted"`
 	Dedup    ChannelDedup `json:"dedup"`
 	// Spec has REDACTED in place of the literal header, field and query values of webhooks. A PUT keeps such a value.
+	// Only admins get the paths of their URLs, and a PUT rejects the placeholder that others get.
 	Spec json.RawMessage `json:"spec"`
 	// RetryWindows says, by emitter, how long its destination must remember ids.
 	RetryWindows map[string]Duration `json:"retry_windows"`

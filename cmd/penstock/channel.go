@@ -339,7 +339,7 @@ func (a *app) channelShowCommand() *cobra.Command {
 		Long: `Show a channel and its spec. With -o yaml, print only the spec, as a file for "channel apply".
 That file has every committed change, so it needs a majority unless you pass --stale.
 Literal header, field and query values of webhooks are printed as REDACTED. Applying the file keeps their stored values,
-unless the URL of that emitter changes.`,
+unless the URL of that emitter changes. Only an admin sees the path of a URL, so only an admin's export can be applied.`,
 		Annotations: map[string]string{printsYAML: "yes"},
 		RunE: func(cmd *cobra.Command, list []string) error {
 			c, err := a.connect()

@@ -141,7 +141,7 @@ func compareRedacted(steps []channelStep) (*channelsDiff, error) {
 		if stored == nil {
 			continue
 		}
-		if paths := stored.RedactedPaths(); len(paths) > 0 {
+		if paths := new(stored.Redacted()).RedactedPaths(); len(paths) > 0 {
 			diff.Skipped[step.name] = paths
 		}
 	}
@@ -159,6 +159,7 @@ func previewRedacted(step channelStep, stored *spec.Channel) apitype.ChannelPrev
 	}
 
 	if stored != nil {
+		stored = new(stored.Redacted()) // An admin, or a node of 0.3.0, has shown the paths of URLs.
 		preview.Index = step.stored.index
 		preview.Version = step.stored.version
 		preview.Changed = !bytes.Equal(stored.Canonical(), declared.Canonical())

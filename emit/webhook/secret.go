@@ -47,8 +47,7 @@ func (t *target) scrub(text string) untrusted.Text {
 
 	var s untrusted.Scrubber
 	if u, err := url.Parse(t.url); err == nil {
-		u.Path, u.RawPath = "", "" // viewers can read it
-		s.Add(redacted, u.String())
+		addURL(&s, u)
 	}
 	for _, value := range t.headers {
 		s.Add(redacted, value)
@@ -69,6 +68,22 @@ func (t *target) scrub(text string) untrusted.Text {
 
 	t.addSecretsTo(&s)
 	return s.Scrub(text, sink.BodyKept)
+}
+
+// minTokenBytes is the length from which a segment of a path is hidden by itself. A shorter one could be guessed that way.
+const minTokenBytes = 16
+
+// addURL adds the query and the path, and each segment that may be a token.
+func addURL(s *untrusted.Scrubber, u *url.URL) {
+	// A redirect often differs only in the final slash.
+	u.Path, u.RawPath = strings.TrimRight(u.Path, "/"), strings.TrimRight(u.RawPath, "/")
+	s.Add(redacted, u.String())
+
+	for segment := range strings.SplitSeq(u.Path, "/") {
+		if len(segment) >= minTokenBytes {
+			s.Add(redacted, segment)
+		}
+	}
 }
 
 // addSecretsTo adds the values of the spec's references, and the credential.

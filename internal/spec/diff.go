@@ -45,10 +45,10 @@ func Diff(from, to *Channel) []Change {
 	return all
 }
 
-// RedactedValues returns a function that looks up the Path of a Change in the Redacted form of the spec. It returns JSON,
+// RedactedValues returns a function that looks up the Path of a Change in the ForAdmins form of the spec. It returns JSON,
 // or nil if the spec has no such field.
 func (c *Channel) RedactedValues() func(path string) json.RawMessage {
-	root := valueOf(redactedOrNil(c))
+	root := valueOf(forAdminsOrNil(c))
 	return func(path string) json.RawMessage { return encoded(valueAt(root, "", path)) }
 }
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// An edit is a spec that a client has made from the Redacted form of the stored one. It may keep a value that its
+// An edit is a spec that a client has made from the ForAdmins form of the stored one. It may keep a value that its
 // author cannot see. The author must neither learn that value nor send it elsewhere.
 
 // ValidateEdit is Validate for an edit: it accepts REDACTED. Only the result of WithKept may be stored.
@@ -34,7 +34,7 @@ func (c *Channel) RedactedPaths() []string {
 
 // keptFields returns the paths of the fields that have REDACTED, below the webhook.
 func (w *Webhook) keptFields() (fields []string) {
-	if _, query, _ := strings.Cut(w.URL, "?"); strings.Contains(query, redacted) {
+	if _, query, _ := strings.Cut(w.URL, "?"); strings.Contains(query, redacted) || strings.Contains(w.URL, redactedPath) {
 		fields = append(fields, "url")
 	}
 	fields = append(fields, keptIn("headers", w.Headers)...)
@@ -140,11 +140,11 @@ func withKeptQuery(address, stored string) string {
 }
 
 // EditDiff is Diff(stored, full) for the author of an edit, where full is the result of WithKept. It takes the values
-// from the Redacted form of stored and from the edit, so it cannot show a kept or a former secret.
+// from the ForAdmins form of stored and from the edit, so it cannot show a kept or a former secret.
 func EditDiff(stored, edit, full *Channel) []Change {
 	changed := map[string]bool{}
 	for _, c := range Diff(stored, full) {
 		changed[c.Path] = true
 	}
-	return slices.DeleteFunc(Diff(redactedOrNil(stored), edit), func(c Change) bool { return !changed[c.Path] })
+	return slices.DeleteFunc(Diff(forAdminsOrNil(stored), edit), func(c Change) bool { return !changed[c.Path] })
 }

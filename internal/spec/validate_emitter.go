@@ -214,6 +214,8 @@ func (w *Webhook) validateURL(p *problems, path string) {
 		p.add(path, "%d bytes, more than %d", len(w.URL), maxText)
 	case u.User != nil:
 		p.add(path, "contains a user name or password; use an Authorization header with a reference")
+	case strings.Contains(u.Path, redactedPath):
+		p.add(path, "has a placeholder instead of its path, which only admins can read; export the channel as an admin, or write the real path")
 	case strings.Contains(u.RawQuery, redacted) && !p.edit:
 		p.add(path, wasRedacted)
 	case (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "" || u.Opaque != "":

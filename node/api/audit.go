@@ -129,8 +129,13 @@ func (a clusterAPI) listAudit(r *http.Request) (list[apitype.AuditPage], *proble
 		page.Next = records[q.Limit-1].Seq
 	}
 
+	recordOf := audit.RecordOf
+	if a.isAdmin(r) {
+		recordOf = audit.RecordForAdmins
+	}
+
 	cal := a.deps.Machine.Calendar()
-	return listOf(page, records, func(r fsm.AuditRecord) apitype.AuditRecord { return audit.RecordOf(r, cal) }), nil
+	return listOf(page, records, func(r fsm.AuditRecord) apitype.AuditRecord { return recordOf(r, cal) }), nil
 }
 
 func auditQueryOf(r *http.Request) (fsm.AuditQuery, *problem) {

@@ -147,6 +147,11 @@ func (a *backend) mayConsume(r *http.Request, channel string) bool {
 	return a.deps.Access.Allow(callerOf(r.Context()).Actor, needConsumer, channel) == nil
 }
 
+// isAdmin reports whether the caller has the admin role.
+func (a *backend) isAdmin(r *http.Request) bool {
+	return a.deps.Access.Allow(callerOf(r.Context()).Actor, needAdmin, "") == nil
+}
+
 // mayOperate returns an error unless the actor is an operator of all the channels. "" stands for the whole cluster.
 func (a *backend) mayOperate(actor access.Actor, channels ...string) error {
 	for _, channel := range channels {

@@ -25,14 +25,19 @@ type channelAPI struct {
 // maxSpecBytes bounds the body of a channel's spec.
 const maxSpecBytes = 256 << 10
 
-func (a channelAPI) channelOf(c fsm.ChannelInfo) apitype.Channel {
+func (a channelAPI) channelOf(c fsm.ChannelInfo, forAdmin bool) apitype.Channel {
+	visible := c.Spec.Redacted
+	if forAdmin {
+		visible = c.Spec.ForAdmins
+	}
+
 	return apitype.Channel{
 		Name:           c.Name,
 		Index:          c.Index,
 		Version:        c.Version,
 		Accepted:       c.Accepted,
 		Dedup:          channelDedupOf(c),
-		Spec:           specJSON(c.Spec.Redacted()),
+		Spec:           specJSON(visible()),
 		RetryWindows:   a.retryWindows(&c.Spec),
 		FilesInDataDir: a.filesInDataDir(&c.Spec),
 	}
@@ -53,7 +58,10 @@ func (a channelAPI) listChannels(r *http.Request) (list[apitype.ChannelList], *p
 	if prob := waitForCore(ctx); prob != nil {
 		return list[apitype.ChannelList]{}, prob
 	}
-	return listOf(apitype.ChannelList{Channels: []apitype.Channel{}}, a.deps.Machine.Channels(), a.channelOf), nil
+
+	isAdmin := a.isAdmin(r)
+	describe := func(c fsm.ChannelInfo) apitype.Channel { return a.channelOf(c, isAdmin) }
+	return listOf(apitype.ChannelList{Channels: []apitype.Channel{}}, a.deps.Machine.Channels(), describe), nil
 }
 
 func (a channelAPI) getChannel(r *http.Request) (apitype.Channel, *problem) {
@@ -68,7 +76,7 @@ func (a channelAPI) getChannel(r *http.Request) (apitype.Channel, *problem) {
 		return apitype.Channel{}, prob
 	}
 
-	out := a.channelOf(ch)
+	out := a.channelOf(ch, a.isAdmin(r))
 	out.Outage = outageOf(a.deps.Forecast, ch)
 	return out, nil
 }
@@ -302,7 +310,7 @@ func (a channelAPI) changeChannel(ctx context.Context, action audit.Action, deta
 	return result, nil
 }
 
-// changeResponse describes a channel after a change.
+// changeResponse describes a channel after a change, for an admin.
 func (a channelAPI) changeResponse(name string, result command.ChannelResult) apitype.Applied {
 	out := apitype.Applied{
 		Name:        name,
@@ -315,7 +323,7 @@ func (a channelAPI) changeResponse(name string, result command.ChannelResult) ap
 
 	if ch, ok := a.deps.Machine.Channel(name); ok {
 		out.Semantics = string(ch.Spec.Semantics)
-		out.Spec = specJSON(ch.Spec.Redacted())
+		out.Spec = specJSON(ch.Spec.ForAdmins())
 	}
 	return out
 }

@@ -6,10 +6,21 @@ import (
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/internal/calendar"
+	"penstock/internal/spec"
 )
 
-// RecordOf converts a record of the state machine, for the API and for the mirror file.
+// RecordOf converts a record of the state machine, for operators, the mirror file and the archive. It hides the paths of
+// webhook URLs.
 func RecordOf(r fsm.AuditRecord, cal calendar.Calendar) apitype.AuditRecord {
+	record := RecordForAdmins(r, cal)
+	for i, line := range record.Changes {
+		record.Changes[i] = spec.RedactAuditedChange(line)
+	}
+	return record
+}
+
+// RecordForAdmins is RecordOf with the paths.
+func RecordForAdmins(r fsm.AuditRecord, cal calendar.Calendar) apitype.AuditRecord {
 	targets, changes := splitStored(r.Action, r.Targets)
 	return apitype.AuditRecord{
 		Seq:       r.Seq,
