@@ -61,6 +61,7 @@
 //	lanes.go             the order of events
 //	delays.go, spill.go  events that are set aside: until their time, or until their key moves
 //	due.go               when an event is due
+//	keyhasher.go         replacing order keys by their hashes
 //	transformer.go       evaluating the expressions of a transform, within the channel's turn
 //	expiry.go            discarding events that were not delivered in time
 //	delaycontrol.go      how operators list delayed events, and send one early

@@ -25,7 +25,7 @@ func NewTimetable(e *spec.Emitter, order spec.Order, deps ExpressionDeps) *Timet
 	t := &Timetable{
 		delay:     e.Delay.Duration(),
 		order:     order,
-		deliverAt: newTransformer(spec.Transform{DeliverAt: e.DeliverAt}, deps),
+		deliverAt: newTransformer(spec.Transform{DeliverAt: e.DeliverAt}, nil, deps),
 		calendar:  deps.Calendar,
 	}
 	if t.calendar == nil {

@@ -19,6 +19,8 @@ type ExpressionDeps struct {
 	ChannelIndex uint64
 	// Calendar returns the present calendar, for due times. nil means that calendar times are equal to stamps.
 	Calendar func() calendar.Calendar
+	// IDKey returns the key of a channel. It is required for an emitter that hashes order keys.
+	IDKey func(channelIndex uint64) event.IDKey
 }
 
 // Transformer applies an emitter's transform when its events leave. It is safe for concurrent use.
@@ -26,21 +28,23 @@ type Transformer struct {
 	transform *expr.Transform
 	turns     *semaphore.Fair
 	channel   string
+	keys      *keyHasher // nil if all keys stay as they are
 }
 
-// NewTransformer returns a Transformer for the emitter's transform, or nil if it has none.
+// NewTransformer returns a Transformer for the emitter's transform and its hashed keys, or nil if it has neither.
 func NewTransformer(e *spec.Emitter, deps ExpressionDeps) *Transformer {
-	return newTransformer(e.Transformation().WithoutTime(), deps)
+	return newTransformer(e.Transformation().WithoutTime(), newKeyHasher(e, deps), deps)
 }
 
-func newTransformer(expressions spec.Transform, deps ExpressionDeps) *Transformer {
-	if expressions.Empty() {
+func newTransformer(expressions spec.Transform, keys *keyHasher, deps ExpressionDeps) *Transformer {
+	if expressions.Empty() && keys == nil {
 		return nil
 	}
 
 	t := &Transformer{
 		transform: expr.NewTransform(expressions),
 		turns:     deps.Turns,
+		keys:      keys,
 		channel:   strconv.FormatUint(deps.ChannelIndex, 10),
 	}
 	if t.turns == nil {
@@ -59,5 +63,10 @@ func (t *Transformer) apply(ctx context.Context, in *expr.Input) (expr.Output, e
 		return expr.Output{}, err
 	}
 	defer t.turns.Release(t.channel)
-	return t.transform.Apply(in)
+
+	out, err := t.transform.Apply(in)
+	if err == nil && t.keys != nil {
+		t.keys.hide(&out.Event)
+	}
+	return out, err
 }

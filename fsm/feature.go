@@ -29,6 +29,10 @@ var features = []feature{
 	{level: secondLevel, name: "emitters.accept_warnings=" + spec.WarningOddTypes, value: func(c *spec.Channel) bool {
 		return slices.ContainsFunc(c.Emitters, func(e spec.Emitter) bool { return e.Accepts(spec.WarningOddTypes) })
 	}},
+	{level: secondLevel, name: "an emitter's keys", key: "emitters.keys"},
+	{level: secondLevel, name: "emitters.accept_warnings=" + spec.WarningOriginalRedrive, value: func(c *spec.Channel) bool {
+		return slices.ContainsFunc(c.Emitters, func(e spec.Emitter) bool { return e.Accepts(spec.WarningOriginalRedrive) })
+	}},
 }
 
 // feature is an addition that requires a feature level. A spec feature sets exactly one of key and value, and a command
@@ -136,6 +140,9 @@ func (m *Machine) PredatesLevel2(index uint64) bool {
 	defer m.mu.RUnlock()
 	return m.mu.feature < secondLevel || index < m.mu.upgradeIndex
 }
+
+// HashesKeys reports whether every node knows the spec key keys, so that new emitters may get it by default.
+func (m *Machine) HashesKeys() bool { return m.Feature() >= secondLevel }
 
 // RecordsParked reports whether every node knows the records of parked events and the file of noted replays, so that owners
 // may write them.

@@ -184,6 +184,7 @@ func (n *Node) sinkDeps() factory.Deps {
 		Postponer:      queue.Postponer{Service: n.queues, Clock: n.cluster.Now},
 		Calendar:       n.machine.Calendar,
 		AcceptedAt:     n.acceptedAt,
+		IDKey:          n.machine.IDKey,
 	}
 }
 

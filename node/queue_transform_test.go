@@ -14,7 +14,7 @@ const (
 	keyedByK = `"order":"key","key_from":["/k"]`
 
 	// These are settings of a queue. The transform fails for firstOfKey, and turns secondOfKey into [2].
-	untransformed = `"queue":{"body":"data"}`
+	untransformed = `"keys":"plain","queue":{"body":"data"}`
 	needsFieldA   = `"transform":"[data.a]",` + untransformed
 
 	firstOfKey  = `{"k":1}`
@@ -68,8 +68,8 @@ func TestANewTransformDoesNotFreeTheKeyOfAParkedEvent(t *testing.T) {
 
 func TestAnOrderedQueueParksAReturnedEventUntilItsTransformIsFixed(t *testing.T) {
 	for name, settings := range map[string]string{
-		"no redrive": `"retry":{"max_attempts":5},"queue":{"body":"data"}`,
-		"redrive":    `"retry":{"max_attempts":5},"queue":{"body":"data","redrive":"dead"}`,
+		"no redrive": `"retry":{"max_attempts":5},` + untransformed,
+		"redrive":    `"retry":{"max_attempts":5},"keys":"plain","accept_warnings":["original-redrive"],"queue":{"body":"data","redrive":"dead"}`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			withQueues(t, 1, func(t *testing.T, q queues) {

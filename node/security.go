@@ -48,7 +48,28 @@ func (n *Node) openAccess() (err error) {
 		return 0
 	}))
 
+	n.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "penstock_node_unguarded",
+		Help: "1 while the node listens beyond loopback without tokens, although no setting allows that.",
+	}, func() float64 {
+		if n.cfg.UnguardedPort() != "" && !n.access.Enabled() { // A reload may have added tokens.
+			return 1
+		}
+		return 0
+	}))
+
 	return nil
+}
+
+// checkGuarded keeps a new node from serving the network without tokens. One that has a log starts and reports a finding
+// instead, because an upgrade must not take it down.
+func (n *Node) checkGuarded() error {
+	port := n.cfg.UnguardedPort()
+	if _, hasState := n.machine.HashKey(); port == "" || hasState || n.wal.Stats().Last > 0 {
+		return nil
+	}
+	return fmt.Errorf("%s is not loopback, and the node has no tokens: set auth.tokens (docs/operate/access.md), or set "+
+		"auth.allow_anonymous: true to let anyone on the network send and read events", port)
 }
 
 // CheckGossipKeys verifies that the references in cluster.gossip_keys resolve to valid keys.

@@ -113,7 +113,7 @@ func TestAReplayToAnotherEmitterUsesTheTransformOfThatEmitter(t *testing.T) {
 
 func TestAQueueTransformsTheOriginalOnceAtEachReceive(t *testing.T) {
 	withQueues(t, 1, func(t *testing.T, q queues) {
-		q.declare("", `"transform":"[data]","retry":{"max_attempts":2},"queue":{"name":"q","redrive":"r","body":"data"}`,
+		q.declare("", `"transform":"[data]","accept_warnings":["original-redrive"],"retry":{"max_attempts":2},"queue":{"name":"q","redrive":"r","body":"data"}`,
 			`{"name":"r","kind":"queue","types":["none"],"transform":"{\"r\": data}","retry":{"max_attempts":1},"queue":{"name":"r","body":"data"}}`)
 		q.operate("channels/c/events", `{"a":1}`)
 		q.fail(`[{"a":1}]`)

@@ -24,7 +24,7 @@ type Emitter struct {
 	Channel string `json:"channel"`
 	Name    string `json:"name"`
 	Kind    string `json:"kind"`
-	// Destination is a webhook's declared URL without its query, a directory, or the name of a plugin or a queue.
+	// Destination is the scheme, host and port of a webhook's URL, a directory, or the name of a plugin or a queue.
 	Destination string    `json:"destination,omitempty"`
 	State       string    `json:"state"`
 	Detail      string    `json:"detail,omitempty"` // what it waits for, unless it is ok

@@ -160,6 +160,7 @@ func previewRedacted(step channelStep, stored *spec.Channel) apitype.ChannelPrev
 
 	if stored != nil {
 		stored = new(stored.Redacted()) // An admin, or a node of 0.3.0, has shown the paths of URLs.
+		declared.InheritKeys(stored)
 		preview.Index = step.stored.index
 		preview.Version = step.stored.version
 		preview.Changed = !bytes.Equal(stored.Canonical(), declared.Canonical())

@@ -15,6 +15,7 @@ import (
 	"penstock/emit/sink"
 	"penstock/emit/stdout"
 	"penstock/emit/webhook"
+	"penstock/event"
 	"penstock/internal/calendar"
 	"penstock/internal/delivery"
 	"penstock/internal/limit/semaphore"
@@ -67,6 +68,8 @@ type Deps struct {
 
 	// Calendar returns the present calendar, for due times. nil means that calendar times are equal to stamps.
 	Calendar func() calendar.Calendar
+	// IDKey returns the key of a channel. It is required for emitters that hash order keys.
+	IDKey func(channelIndex uint64) event.IDKey
 
 	// TransformTurns, if set, limits each channel to one core for its transforms and webhook.classify expressions. The
 	// semaphore's owners are channels.
@@ -98,7 +101,7 @@ func (d Deps) For(ref delivery.EmitterRef, epoch uint64) Deps {
 
 // Expressions returns what the sender's expressions need, for an emit.Transformer or an emit.Timetable.
 func (d Deps) Expressions() emit.ExpressionDeps {
-	return emit.ExpressionDeps{Turns: d.TransformTurns, ChannelIndex: d.Sender.ChannelIndex, Calendar: d.Calendar}
+	return emit.ExpressionDeps{Turns: d.TransformTurns, ChannelIndex: d.Sender.ChannelIndex, Calendar: d.Calendar, IDKey: d.IDKey}
 }
 
 // takeTurn waits until an expression of the sender's channel may use the CPU.

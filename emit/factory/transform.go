@@ -35,13 +35,14 @@ type transformingSink struct {
 
 // withTransform returns s itself for a queue, whose sink appends a copy of the original that is transformed at its receive.
 func withTransform(s sink.Sink, e *spec.Emitter, deps Deps) sink.Sink {
-	if e.Transformation().WithoutTime().Empty() || e.Kind == spec.KindQueue {
+	transformer := emit.NewTransformer(e, deps.Expressions())
+	if transformer == nil || e.Kind == spec.KindQueue {
 		return s
 	}
 
 	return &transformingSink{
 		Sink:           s,
-		transformer:    emit.NewTransformer(e, deps.Expressions()),
+		transformer:    transformer,
 		buildsRequests: e.Transformation().BuildsRequest(),
 		building:       weighted.NewWeighted(1),
 		growth:         weighted.NewWeighted(maxGrowthInFlight),

@@ -17,6 +17,7 @@ import (
 	"penstock/emit/sink"
 	"penstock/emit/sink/sinktest"
 	"penstock/emit/target"
+	"penstock/event"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/systems"
@@ -186,4 +187,25 @@ func TestEachEventOfAnEarlierBatchGetsItsOwnForm(t *testing.T) {
 	require.True(t, s.Deliver(t.Context(), sinktest.Batch("b", `{"a":"&key=theirs"}`, `{"a":2,"key":["theirs"]}`)).OK)
 	require.Equal(t, "&key=theirs ours", <-got)
 	require.Equal(t, "2 ours", <-got)
+}
+
+func TestASinkGetsHashedKeysWithoutAChangeOfTheOriginal(t *testing.T) {
+	var sent []string
+	record := sinkFunc(func(b *sink.Batch) sink.Result {
+		for _, d := range b.Deliveries {
+			sent = append(sent, d.Event.OrderKey())
+		}
+		return sink.Result{OK: true}
+	})
+	deps := Deps{IDKey: event.HashKey{}.IDKey}
+	s := withTransform(record, &spec.Emitter{Keys: spec.KeysHashed}, deps)
+
+	keyed := event.Event{Extensions: []event.Extension{{Name: event.ExtensionKey, Value: "ada"}}}
+	b := &sink.Batch{Deliveries: []sink.Delivery{{Event: keyed}, {Event: event.Event{Subject: "ada"}}, {}}}
+	require.True(t, s.Deliver(t.Context(), b).OK)
+
+	// Destinations keep these hashes, so they must never change.
+	hash := deps.IDKey(0).ID("order key for a destination", []byte("ada"))
+	require.Equal(t, []string{hash, hash, ""}, sent)
+	require.Equal(t, "ada", keyed.OrderKey())
 }

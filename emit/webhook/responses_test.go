@@ -165,8 +165,8 @@ func TestAnErrorPageShowsNoSecretOfTheWebhook(t *testing.T) {
 		})
 
 		page := s.Deliver(t.Context(), sinktest.Batch("c", "1")).Body.For(asConsumer)
-		require.Contains(t, page, "Cannot POST /hooks/${")
-		require.NotRegexp(t, "pat|secret|c2ln", page)
+		require.Contains(t, page, "Cannot POST [redacted]")
+		require.NotRegexp(t, "hooks|pat|secret|c2ln", page)
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"net/url"
 	"strings"
 
 	"penstock/emit/sink"
@@ -46,9 +45,7 @@ func (t *target) scrub(text string) untrusted.Text {
 	}
 
 	var s untrusted.Scrubber
-	if u, err := url.Parse(t.url); err == nil {
-		addURL(&s, u)
-	}
+	s.AddURL(redacted, t.url)
 	for _, value := range t.headers {
 		s.Add(redacted, value)
 	}
@@ -70,22 +67,6 @@ func (t *target) scrub(text string) untrusted.Text {
 	return s.Scrub(text, sink.BodyKept)
 }
 
-// minTokenBytes is the length from which a segment of a path is hidden by itself. A shorter one could be guessed that way.
-const minTokenBytes = 16
-
-// addURL adds the query and the path, and each segment that may be a token.
-func addURL(s *untrusted.Scrubber, u *url.URL) {
-	// A redirect often differs only in the final slash.
-	u.Path, u.RawPath = strings.TrimRight(u.Path, "/"), strings.TrimRight(u.RawPath, "/")
-	s.Add(redacted, u.String())
-
-	for segment := range strings.SplitSeq(u.Path, "/") {
-		if len(segment) >= minTokenBytes {
-			s.Add(redacted, segment)
-		}
-	}
-}
-
 // addSecretsTo adds the values of the spec's references, and the credential.
 func (t *target) addSecretsTo(s *untrusted.Scrubber) {
 	if t.credential != nil {
@@ -96,7 +77,7 @@ func (t *target) addSecretsTo(s *untrusted.Scrubber) {
 	}
 }
 
-const redacted = "[redacted]"
+const redacted = untrusted.Redacted
 
 // resolve reads the secrets of one attempt. An error means that a secret is missing or unusable. The events
 // are not at fault, and the next rotation may fix it.

@@ -52,11 +52,13 @@ func keptIn(path string, values map[string]string) (paths []string) {
 	return paths
 }
 
-// WithKept returns a copy of the edit that has the stored value in place of each REDACTED. stored is zero for a new
-// channel. It fails if a place has no stored value, or if an emitter keeps a value but changes its URL or path. The
+// WithKept returns a copy of the edit that has the stored value in place of each REDACTED, and inherited keys. stored is
+// zero for a new channel. It fails if a place has no stored value, or if an emitter keeps a value but changes its URL or path. The
 // error has the form of Validate's, and quotes no value.
 func (c *Channel) WithKept(stored *Channel) (Channel, error) {
 	out := c.clone()
+	out.InheritKeys(stored)
+
 	p := &problems{}
 	for _, e := range out.Emitters {
 		if e.Webhook == nil || len(e.Webhook.keptFields()) == 0 {

@@ -186,6 +186,12 @@ type Emitter struct {
 	// Allowed: a CEL expression, up to 4096 bytes.
 	Transform string `json:"transform,omitempty" yaml:"transform"`
 
+	// Whether the destination gets [a hash in place of each order key](../guides/transform.md#leave-fields-out). It can't change later.
+	// Default: `hashed` if the emitter is created with a `transform` on a channel with `key_from`.
+	//
+	// An absent key means plain keys that nobody has asked for.
+	Keys string `json:"keys,omitempty" yaml:"keys" values:"hashed plain"`
+
 	// [Sends each event later](../guides/later.md), by this time after its commit.
 	// Default: `0s`.
 	Delay Duration `json:"delay,omitempty" yaml:"delay" range:"0s to 30d"`
@@ -251,8 +257,8 @@ type Emitter struct {
 
 	// Allows files in the data directory or a temporary one, a [filter that matches
 	// nothing](../operate/troubleshooting.md#a-filter-is-dropping-events), [repeated deliveries](../operate/runbook.md#outcomes-changed),
-	// or [types that look mistyped](../guides/routing.md#match-by-type).
-	AcceptWarnings []string `json:"accept_warnings,omitempty" yaml:"accept_warnings" values:"local-files no-match repeats odd-types"`
+	// [types that look mistyped](../guides/routing.md#match-by-type), or a [redrive past the transform](../guides/transform.md#leave-fields-out).
+	AcceptWarnings []string `json:"accept_warnings,omitempty" yaml:"accept_warnings" values:"local-files no-match repeats odd-types original-redrive"`
 
 	complete bool // as in Channel
 }

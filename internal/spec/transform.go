@@ -2,7 +2,6 @@ package spec
 
 import (
 	"encoding/json"
-	"fmt"
 	"maps"
 	"net/http"
 	"regexp"
@@ -67,6 +66,9 @@ func (e *Emitter) validateTransform(p *problems, path string) {
 	t := e.Transformation()
 	p.expression(path+".transform", t.Data)
 	p.expression(path+".webhook.path", t.Path)
+	if e.Keys != "" {
+		checkKey(p, path+".keys", e, &e.Keys)
+	}
 	if t.Data != "" && e.Plugin != nil && e.Plugin.appliesChanges() {
 		p.add(path+".transform", "cannot be used with plugin.config.apply, which needs each change as the source has written it")
 	}
@@ -128,38 +130,3 @@ func (w *Webhook) validateHeaderFrom(p *problems, path string) {
 		taken[lower] = true
 	}
 }
-
-// TransformWarnings lists the ways in which data can bypass the channel's transforms. queueNamed finds a queue of another
-// channel, or returns nil.
-func (c *Channel) TransformWarnings(queueNamed func(name string) *Emitter) (out []string) {
-	for _, e := range c.Emitters {
-		if e.Transform == "" {
-			continue
-		}
-
-		if len(c.KeyFrom) > 0 && e.sendsAttributes() {
-			out = append(out, fmt.Sprintf("emitter %s also sends the attribute partitionkey, which key_from copies from the data; "+
-				"its transform does not remove that", e.Name))
-		}
-
-		if e.Queue == nil {
-			continue
-		}
-		out = append(out, fmt.Sprintf("emitter %s does not transform messages that are sent through the SQS port", e.Name))
-		if e.Queue.Redrive == "" {
-			continue
-		}
-
-		target := queueNamed(e.Queue.Redrive)
-		if i := slices.IndexFunc(c.Emitters, func(o Emitter) bool { return o.Queue != nil && o.Queue.Name == e.Queue.Redrive }); i >= 0 {
-			target = &c.Emitters[i]
-		}
-		if target == nil || target.Transform != e.Transform {
-			out = append(out, fmt.Sprintf("emitter %s redrives the original event, and the queue %s does not have the same transform; "+
-				"its workers can see fields that this transform leaves out", e.Name, e.Queue.Redrive))
-		}
-	}
-	return out
-}
-
-func (e *Emitter) sendsAttributes() bool { return e.Webhook == nil || !e.Webhook.SendsPlainData() }

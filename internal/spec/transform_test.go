@@ -45,20 +45,6 @@ func TestATransformIsRejectedForCopiesOfPostgreSQLTables(t *testing.T) {
 	require.NoError(t, transforming(t, "", emitter(`{table: a}`)).Validate())
 }
 
-func TestEachWayPastATransformGetsAWarning(t *testing.T) {
-	warnings := func(channel, emitters string) string {
-		return strings.Join(transforming(t, channel, emitters).TransformWarnings(func(string) *Emitter { return nil }), "\n")
-	}
-	require.Contains(t, warnings("key_from: [/mail],", `{name: e, kind: stdout, transform: "1"}`), "partitionkey")
-	require.Empty(t, warnings("key_from: [/mail],", `{name: e, kind: webhook, transform: "1", webhook: {url: "http://a/", mode: plain}}`))
-
-	const queue = `{name: q, kind: queue, transform: "1", queue: {name: q, redrive: r}}`
-	require.Contains(t, warnings("", queue), "SQS port")
-	require.Contains(t, warnings("", queue), "redrives the original")
-	require.Contains(t, warnings("", queue+`, {name: r, kind: queue, queue: {name: r}}`), "redrives the original")
-	require.NotContains(t, warnings("", queue+`, {name: r, kind: queue, transform: "1", queue: {name: r}}`), "redrives")
-}
-
 func TestAnExpressionThatYAMLMisreadsGetsAdviceOnQuoting(t *testing.T) {
 	parse := func(line string) error {
 		_, err := ParseYAML([]byte(minimal + "  emitters:\n  - name: e\n    kind: webhook\n    " + line + "\n"))

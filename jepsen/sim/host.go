@@ -102,6 +102,7 @@ func (h *host) config() config.Config {
 	c.Node.Raft = h.ip.String() + ":7071"
 	c.Node.Gossip = h.ip.String() + ":7072"
 	c.Node.SQS = h.ip.String() + ":" + client.PortSQS
+	c.Auth.AllowAnonymous = true
 
 	c.WAL.SegmentBytes = 1 << 20
 	c.WAL.MaxBytes = 512 << 20

@@ -13,6 +13,7 @@ import (
 	"penstock/dlq"
 	"penstock/fsm/command"
 	"penstock/internal/calendar"
+	"penstock/node/dispatch/deadletter"
 )
 
 // confirmTime accepts the time on the wall clocks when the cluster's time is unconfirmed. Otherwise it changes nothing.
@@ -60,24 +61,38 @@ func timeNotConfirmed(detail string) *problem {
 	return newProblem(http.StatusConflict, apitype.KindConflict, "time not confirmed", detail).notCommitted()
 }
 
-// recordWriter converts the times in the records of dead letters, which their files hold in the cluster's time. Each
-// write must consist of whole lines.
+// recordWriter converts the times in the records of dead letters, which their files hold in the cluster's time, and
+// hides the paths of webhooks. Each write must consist of whole lines.
 type recordWriter struct {
 	to       io.Writer
 	calendar calendar.Calendar
+	paths    deadletter.PathHider
 }
 
 func (w recordWriter) Write(lines []byte) (int, error) {
-	if w.calendar.Revision == 0 {
-		return w.to.Write(lines)
-	}
-
 	var converted []byte
 	for line := range bytes.Lines(lines) {
+		// Parsing costs far more than copying, and only a response can quote a path.
+		if w.calendar.Revision == 0 && !bytes.Contains(line, []byte(`"response`)) {
+			converted = append(converted, line...)
+			continue
+		}
+
 		record, err := dlq.ParseLine(line)
 		if err != nil {
 			return 0, fmt.Errorf("parse a record: %w", err)
 		}
+
+		changed := w.calendar.Revision != 0
+		for i, attempt := range record.Attempts {
+			record.Attempts[i].Body = w.paths.Hide(record.EmitterRef, attempt.Body)
+			changed = changed || !record.Attempts[i].Body.Equal(attempt.Body)
+		}
+		if !changed {
+			converted = append(converted, line...)
+			continue
+		}
+
 		record.ConvertTimes(w.calendar.Convert)
 		if converted, err = record.AppendLine(converted); err != nil {
 			return 0, fmt.Errorf("encode record %s: %w", record.ID, err)

@@ -129,6 +129,10 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit
 	have, _ := a.deps.Machine.Channel(edit.Name)
 	full, err := edit.WithKept(&have.Spec)
 	want := &full
+	if a.deps.Machine.HashesKeys() {
+		want.DefaultKeys(&have.Spec)
+	}
+
 	version, prob := ifMatch(r, have)
 	if prob != nil {
 		return putResponse{}, a.mentionRetry(prob, want)
@@ -155,6 +159,9 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit
 		return putResponse{}, a.rejectSpec(ctx, r, action, prob)
 	}
 	if prob := a.checkBarriers(have, want); prob != nil {
+		return putResponse{}, a.rejectSpec(ctx, r, action, prob)
+	}
+	if prob := a.checkBypasses(have, want); prob != nil {
 		return putResponse{}, a.rejectSpec(ctx, r, action, prob)
 	}
 	if prob := a.verifyPlugins(ctx, want); prob != nil {

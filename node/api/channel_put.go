@@ -80,7 +80,6 @@ func (a channelAPI) changeWarnings(have fsm.ChannelInfo, want *spec.Channel) []s
 	out := removalWarnings(have, want)
 	out = append(out, a.startWarnings(have, want)...)
 	out = append(out, want.InboundWarnings()...)
-	out = append(out, want.TransformWarnings(a.queueNamed)...)
 	out = append(out, want.SchemeWarnings()...)
 	out = append(out, a.movedEvents(have, want)...)
 	out = append(out, a.expiringEvents(have, want)...)
@@ -163,13 +162,6 @@ func (a channelAPI) localFileWarnings(want *spec.Channel) []string {
 func isTemporaryDir(dir string) bool {
 	dir = path.Clean(dir) + "/"
 	return strings.HasPrefix(dir, "/tmp/") || strings.HasPrefix(dir, "/var/tmp/")
-}
-
-func (a channelAPI) queueNamed(name string) *spec.Emitter {
-	if e, exists := a.deps.Machine.Queue(name); exists {
-		return &e.Spec
-	}
-	return nil
 }
 
 // warnings lists what a valid spec needs and this node lacks. An unreadable secret is not an error, because it may be

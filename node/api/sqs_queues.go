@@ -175,6 +175,9 @@ func (c *sqsCall) Put(ctx context.Context, want *spec.Channel, version uint64, r
 	if prob := c.requireEnabled(cmd, "queue not created"); prob != nil {
 		return c.actionError(prob)
 	}
+	if prob := c.checkBypasses(have, want); prob != nil {
+		return sqs.InvalidValue.Errorf("%s", prob.Detail)
+	}
 
 	_, prob := channelAPI{backend: c.backend}.writeSpec(ctx, action, "", have, want, cmd)
 	return c.changeError(prob)

@@ -12,18 +12,33 @@ import (
 
 // Auth configures how clients authenticate (docs/operate/access.md). Only Tokens can change without a restart.
 type Auth struct {
-	Tokens       string   `yaml:"tokens" reload:"true" sample:"# ${file:/etc/penstock/tokens.yaml}" doc:"the token file: roles of static tokens, OIDC users and client certificates"`
-	OpenMetrics  bool     `yaml:"open_metrics" doc:"serve /metrics without authentication"`
-	Issuer       string   `yaml:"issuer" sample:"# https://id.example" doc:"accept OIDC tokens of this issuer"`
-	Audience     string   `yaml:"audience" sample:"# penstock" doc:"required in the aud claim of an OIDC token"`
-	IssuerCA     string   `yaml:"issuer_ca" sample:"# /etc/penstock/issuer-ca.pem" doc:"CA of the issuer's HTTPS certificate; default: the system's roots"`
-	Algorithms   []string `yaml:"algorithms" sample:"# RS256, ES256" doc:"accepted signature algorithms; these two are the default"`
-	NameClaim    string   `yaml:"name_claim" sample:"# email" doc:"names an OIDC user in the audit trail; default: sub"`
-	AllowedHosts []string `yaml:"allowed_hosts" sample:"# penstock.example" doc:"further names under which clients reach a node without tokens; it rejects other names"`
+	Tokens         string   `yaml:"tokens" reload:"true" sample:"# ${file:/etc/penstock/tokens.yaml}" doc:"the token file: roles of static tokens, OIDC users and client certificates"`
+	OpenMetrics    bool     `yaml:"open_metrics" doc:"serve /metrics without authentication"`
+	Issuer         string   `yaml:"issuer" sample:"# https://id.example" doc:"accept OIDC tokens of this issuer"`
+	Audience       string   `yaml:"audience" sample:"# penstock" doc:"required in the aud claim of an OIDC token"`
+	IssuerCA       string   `yaml:"issuer_ca" sample:"# /etc/penstock/issuer-ca.pem" doc:"CA of the issuer's HTTPS certificate; default: the system's roots"`
+	Algorithms     []string `yaml:"algorithms" sample:"# RS256, ES256" doc:"accepted signature algorithms; these two are the default"`
+	NameClaim      string   `yaml:"name_claim" sample:"# email" doc:"names an OIDC user in the audit trail; default: sub"`
+	AllowedHosts   []string `yaml:"allowed_hosts" sample:"# penstock.example" doc:"further names under which clients reach a node without tokens; it rejects other names"`
+	AllowAnonymous bool     `yaml:"allow_anonymous" sample:"# true" doc:"lets a node without tokens listen beyond loopback, as node.insecure_plaintext does"`
 }
 
 // Required reports whether clients must authenticate.
 func (a Auth) Required() bool { return access.Required(a.Tokens, a.Issuer) }
+
+// UnguardedPort returns the setting of a port that would serve the whole network without tokens, or "" if there is none or the
+// configuration says that this is meant.
+func (c *Config) UnguardedPort() string {
+	switch {
+	case c.Auth.Required(), c.Auth.AllowAnonymous, c.Node.InsecurePlaintext:
+		return ""
+	case beyondLoopback(c.Node.HTTP):
+		return "node.http"
+	case beyondLoopback(c.Node.SQS):
+		return "node.sqs"
+	}
+	return ""
+}
 
 // Access returns the configuration of the node's authorizer. log may be nil.
 func (c *Config) Access(getenv func(string) string, log *slog.Logger) access.Config {

@@ -283,6 +283,14 @@ var metricConditions = []condition{
 		remedy:      seeLog,
 	},
 	{
+		kind:        nodeUnguarded,
+		severity:    apitype.Critical,
+		holds:       above("node_unguarded", 0),
+		title:       "{node} listens beyond loopback without tokens",
+		consequence: "Anyone who can reach it can send and read events.",
+		remedy:      "Set auth.tokens (docs/operate/access.md), or auth.allow_anonymous: true if this is meant.",
+	},
+	{
 		kind:        tokenFileInvalid,
 		severity:    apitype.Warning,
 		holds:       above("node_tokens_reload_failing", 0),

@@ -28,6 +28,8 @@ var mayDiffer = regexp.MustCompile(strings.Join([]string{
 	`/(outage|recent_attempts|next_attempt|next_attempt_at|last_response)$`,
 	`/dedup/full$`,
 	`^parked letter .*/failures$`,
+	// A webhook's destination has lost the path of its URL.
+	`/destination$`,
 	// The command lists parked events among the dead letters.
 	`^penstock dlq list .*/parked$`,
 }, "|"))

@@ -61,7 +61,12 @@ func (s *Service) Attempts(ctx context.Context, d fsm.FailedDelivery) []Attempt 
 		all, _ = attemptsMethod.Call(ctx, s.deps.Cluster, d.Owner, d.ID)
 	}
 	if d.StuckEvents > 0 {
-		return s.withLatest(ctx, &d, all)
+		all = s.withLatest(ctx, &d, all)
+	}
+
+	paths := NewPathHider(s.deps.Machine)
+	for i := range all {
+		all[i].Response = paths.Hide(d.EmitterRef, all[i].Response)
 	}
 	return all
 }

@@ -84,6 +84,7 @@ groups:
             {{- else if eq $kind "node-not-ready" }}A node is not ready, and may reject new events.
             {{- else if eq $kind "node-silent" }}A node is not responding.
             {{- else if eq $kind "node-slow" }}A node is much slower than the others, which have taken over its work.
+            {{- else if eq $kind "node-unguarded" }}A node without tokens lets anyone on the network send and read events.
             {{- else if eq $kind "nonvoter-behind" }}A non-voting member's copy of the log is more than a minute behind.
             {{- else if eq $kind "offsets-behind" }}The offsets table is not being updated.
             {{- else if eq $kind "offsets-conflict" }}The leader has stopped writing to the offsets table because of a conflict.
@@ -106,6 +107,7 @@ groups:
             {{- else if eq $kind "token-expired" }}A caller is using an expired token.
             {{- else if eq $kind "token-expiring" }}A token or an access key expires within 14 days.
             {{- else if eq $kind "token-file-invalid" }}A node cannot load its token file, so revoked tokens still work there.
+            {{- else if eq $kind "transform-bypassed" }}A field that the emitter's transform leaves out can still reach a destination.
             {{- else if eq $kind "volume-damaged" }}A node found damaged records on its dead-letter volume.
             {{- else if eq $kind "volume-failing" }}A node cannot write to its dead-letter volume.
             {{- else if eq $kind "volume-filling" }}A node's dead-letter volume is over half full.
