@@ -71,7 +71,7 @@ func (e *NotCommittedError) Unwrap() error { return e.Err }
 
 var (
 	// ErrConflict means that the channel has an event with this source and id that has other content, or that its
-	// producer has cancelled.
+	// producer has cancelled. The event is not delivered, but the channel may have kept it as poison under another id.
 	ErrConflict = errors.New("the channel has another event with this id")
 	// ErrClosed means that the Producer was closed before the event had its outcome.
 	ErrClosed = errors.New("the producer is closed")

@@ -65,7 +65,7 @@ func IDHashOf(id string) uint64 { return xxhash.Sum64String(id) }
 
 // ContentHashOf hashes an event except for its id, its source, and what an honest retry often changes: its time, its
 // trace context and its stored headers. Duplicates with different hashes conflict. Only the node that encodes a request
-// computes the hash, and the log keeps it. So a change here cannot make the states of two versions differ.
+// computes the hash, and the log keeps it. From feature level 2, most events get a SentContent instead.
 func ContentHashOf(e *Event) uint64 {
 	var d xxhash.Digest
 	d.Reset()

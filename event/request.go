@@ -39,7 +39,7 @@ const (
 	flagS2         = 1 << 0
 	flagOffset     = 1 << 1
 	knownFlags     = flagS2 | flagOffset
-	knownEventFlag = FlagServerID | FlagPoison | FlagErased
+	knownEventFlag = FlagServerID | FlagPoison | FlagErased | FlagFirstWins
 )
 
 // MaxPayloadBytes limits the uncompressed events of a request, and thus a reader's allocations. EncodeRequest
@@ -77,6 +77,10 @@ const (
 	// FlagErased marks the placeholder of an erased event in a copy of a request. It has no bytes, and decodes as the zero
 	// Event.
 	FlagErased Flags = 1 << 2
+
+	// FlagFirstWins means that the event is dropped if an event with other content has its id. It needs feature level 2, below
+	// which that holds for every event.
+	FlagFirstWins Flags = 1 << 3
 )
 
 // Envelope is the metadata that the state machine needs for an event. It is stored uncompressed.
@@ -90,9 +94,22 @@ type Envelope struct {
 	Flags  Flags
 }
 
+// Identity says how an event is deduplicated from feature level 2.
+type Identity struct {
+	Content   uint64 // replaces ContentHashOf
+	FirstWins bool   // see FlagFirstWins
+	// ReusedID is the id that a result of AsConflict has arrived with. Its dedup key is then the ConflictKey of that id.
+	ReusedID string
+}
+
 // EncodeRequest appends a request of the events, growing dst once. poison is nil or has one flag per event. The
 // payload is compressed if that saves at least 1/16.
 func EncodeRequest(dst []byte, hdr RequestHeader, key HashKey, events []Event, poison []bool) ([]byte, error) {
+	return EncodeIdentified(dst, hdr, key, events, poison, nil)
+}
+
+// EncodeIdentified is EncodeRequest with one Identity for each event, unless identities is nil.
+func EncodeIdentified(dst []byte, hdr RequestHeader, key HashKey, events []Event, poison []bool, identities []Identity) ([]byte, error) {
 	if poison != nil && len(poison) != len(events) {
 		return nil, fmt.Errorf("encode batch: %d events, %d poison marks", len(events), len(poison))
 	}
@@ -124,7 +141,14 @@ func EncodeRequest(dst []byte, hdr RequestHeader, key HashKey, events []Event, p
 		e := &events[i]
 		before := len(payload.b)
 		payload.b = appendEvent(payload.b, e)
-		envelopes.b = appendEnvelope(envelopes.b, envelopeOf(hdr.ChannelIndex, key, e, poison != nil && poison[i], len(payload.b)-before))
+
+		var identity Identity
+		if identities == nil {
+			identity.Content = ContentHashOf(e)
+		} else {
+			identity = identities[i]
+		}
+		envelopes.b = appendEnvelope(envelopes.b, envelopeOf(hdr.ChannelIndex, key, e, identity, poison != nil && poison[i], len(payload.b)-before))
 	}
 
 	stored, compressed := compress(scratch, payload.b)
@@ -143,17 +167,25 @@ func EncodeRequest(dst []byte, hdr RequestHeader, key HashKey, events []Event, p
 	return append(dst, stored...), nil
 }
 
-func envelopeOf(channelIndex uint64, key HashKey, e *Event, poison bool, length int) Envelope {
+func envelopeOf(channelIndex uint64, key HashKey, e *Event, identity Identity, poison bool, length int) Envelope {
 	x := Envelope{
 		IDHash:      IDHashOf(e.ID),
-		ContentHash: ContentHashOf(e),
+		ContentHash: identity.Content,
 		OrderKey:    orderKeyOf(e),
 		Length:      uint32(length),
 	}
-	if e.ServerID {
+
+	switch {
+	case e.ServerID:
 		x.Flags |= FlagServerID
-	} else {
+	case identity.ReusedID != "":
+		x.DedupKey = ConflictKey(DedupKeyOf(key, channelIndex, e.Source, identity.ReusedID), identity.Content)
+	default:
 		x.DedupKey = DedupKeyOf(key, channelIndex, e.Source, e.dedupID())
+	}
+
+	if identity.FirstWins && !e.ServerID {
+		x.Flags |= FlagFirstWins
 	}
 	if poison {
 		x.Flags |= FlagPoison

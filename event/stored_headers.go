@@ -2,6 +2,7 @@ package event
 
 import (
 	"net/url"
+	"slices"
 	"strings"
 )
 
@@ -31,6 +32,24 @@ func (h StoredHeaders) Encode() string {
 		query.Set(name, value)
 	}
 	return h.Scheme + "?" + query.Encode()
+}
+
+// withNewID returns Encode with a suffix on the headers that identify the webhook. It drops them if the result would be too long.
+func (h StoredHeaders) withNewID(id, suffix string, idHeaders []string) string {
+	var changed []string
+	for name, value := range h.Values {
+		if value == id || slices.Contains(idHeaders, name) {
+			h.Values[name] += suffix
+			changed = append(changed, name)
+		}
+	}
+
+	if len(h.Encode()) > MaxAttributeBytes {
+		for _, name := range changed {
+			delete(h.Values, name)
+		}
+	}
+	return h.Encode()
 }
 
 // StoredHeaders decodes ExtensionHeaders. It returns the zero value if the extension is absent or malformed.

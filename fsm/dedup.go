@@ -11,7 +11,7 @@ import (
 // dedup holds the producer ids that a channel has seen.
 //
 // Keys are appended in log order to chunks of at most chunkKeys. Once a chunk is full or its generation is
-// closed, only a producer's cancellation changes it, so a checkpoint usually writes it only once. A generation
+// closed, only a cancellation or a corrected event changes it, so a checkpoint usually writes it only once. A generation
 // covers 1/16 of the window and is dropped as a whole.
 //
 // The index is a sharded open-addressing hash table, rebuilt from the chunks on load. A slot holds 32 bits of
@@ -64,7 +64,15 @@ type seen struct {
 	position event.Position
 	content  uint64
 	seq      uint64
+
+	invalid, cancelled bool // known only from secondLevel
 }
+
+// From secondLevel, the two highest bits of a remembered ordinal describe its event. No entry has that many events.
+const (
+	ordinalInvalid   = 1 << 31
+	ordinalCancelled = 1 << 30
+)
 
 // grow allocates space for n keys.
 func (c *dedupChunk) grow(n int) {
@@ -77,9 +85,12 @@ func (c *dedupChunk) grow(n int) {
 
 func (c *dedupChunk) at(i int) seen {
 	return seen{
-		position: event.Position{Index: c.baseIndex + uint64(c.index[i]), Ordinal: c.ordinal[i]},
+		position: event.Position{Index: c.baseIndex + uint64(c.index[i]), Ordinal: c.ordinal[i] &^ (ordinalInvalid | ordinalCancelled)},
 		content:  c.contents[i],
 		seq:      c.baseSeq + uint64(c.seq[i]),
+
+		invalid:   c.ordinal[i]&ordinalInvalid != 0,
+		cancelled: c.ordinal[i]&ordinalCancelled != 0,
 	}
 }
 

@@ -23,6 +23,10 @@ func (s *state) remember(c *channel, x *event.Envelope, p event.Position, seq ui
 		g.chunks++
 	}
 
+	if s.feature >= secondLevel && x.Flags&event.FlagPoison != 0 {
+		p.Ordinal |= ordinalInvalid
+	}
+
 	d.insert(&x.DedupKey, chunk.number, len(chunk.keys))
 	chunk.keys = append(chunk.keys, x.DedupKey)
 	chunk.ids = append(chunk.ids, x.IDHash)
@@ -40,7 +44,7 @@ func (s *state) remember(c *channel, x *event.Envelope, p event.Position, seq ui
 	}
 }
 
-// cancelledContent replaces the content hash of an event that its producer has cancelled.
+// cancelledContent replaces the content hash of an event that its producer has cancelled below secondLevel.
 const cancelledContent = 0
 
 // spoilContent makes every resend of a remembered key a conflict. Forgetting the key instead would let a late retry bring a
@@ -50,9 +54,18 @@ func (s *state) spoilContent(c *channel, key *[16]byte) {
 	if chunk == nil {
 		return
 	}
-	chunk.contents[at] = cancelledContent
 
-	// The next checkpoint has to write the whole chunk again.
+	// The content stays known, because a different event with this id is not a resend, and must be kept.
+	if s.feature >= secondLevel {
+		chunk.ordinal[at] |= ordinalCancelled
+	} else {
+		chunk.contents[at] = cancelledContent
+	}
+	s.markChunkChanged(chunk)
+}
+
+// markChunkChanged notes that the next checkpoint has to write the whole chunk again.
+func (s *state) markChunkChanged(chunk *dedupChunk) {
 	_, dirty := s.dirty[chunk.row]
 	_, unsaved := s.unsaved[chunk.row]
 	if !dirty && !unsaved {

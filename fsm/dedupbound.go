@@ -162,7 +162,7 @@ func (s *state) admitKeys(c *channel, req *event.Request) bool {
 		return true
 	}
 
-	fresh := c.dedup.fresh(req)
+	fresh := s.freshKeys(c, req)
 	return fresh == 0 || s.keysFit(c, fresh)
 }
 
@@ -179,14 +179,14 @@ func (s *state) keysFit(c *channel, n uint64) bool {
 	return c.dedupUse.bytes+more <= s.rejectingLimit(c)
 }
 
-// fresh counts the request's events with an unknown producer id.
-func (d *dedup) fresh(req *event.Request) (n uint64) {
+// freshKeys counts the request's events for which the channel would have to remember a key.
+func (s *state) freshKeys(c *channel, req *event.Request) (n uint64) {
 	for i := range req.Len() {
 		x := req.Envelope(i)
 		if x.Flags&event.FlagServerID != 0 {
 			continue
 		}
-		if _, ok := d.find(&x.DedupKey); !ok {
+		if verdict, _ := s.judge(c, &x, nil); verdict == isNew || verdict == isCorrected {
 			n++
 		}
 	}

@@ -65,7 +65,13 @@ func (s *state) applyEvents(body []byte, fence requestFence) (command.RequestRes
 		c.written.add(at.index, len(body))
 	}
 
-	if status := s.admit(c, b, fence); status != command.OK {
+	status := s.admit(c, b, fence)
+	if status == command.OK {
+		if res.Dups = s.conflicts(c, b, res.FirstOrdinal); len(res.Dups) > 0 {
+			status = command.Conflict
+		}
+	}
+	if status != command.OK {
 		s.reject().rejectRequest(number, res.FirstOrdinal, res.Count)
 		res.Status = status
 		return res, nil
@@ -100,8 +106,7 @@ func (s *state) admit(c *channel, req *event.Request, fence requestFence) comman
 	return command.OK
 }
 
-// takeRequest accepts or deduplicates each event in order. The first event with a producer id wins, even within
-// a request. A duplicate with different content is marked as a conflict.
+// takeRequest accepts or deduplicates each event in order, so an event may also be the duplicate of one in the same request.
 func (s *state) takeRequest(c *channel, req *event.Request, res *command.RequestResult) {
 	at := &s.entry
 	if c.entry != at.index {
@@ -126,12 +131,12 @@ func (s *state) takeRequest(c *channel, req *event.Request, res *command.Request
 		// An id that the server generated is new on every retry, so remembering it would only cost memory.
 		keyed := remember && x.Flags&event.FlagServerID == 0
 		if keyed {
-			if first, ok := c.dedup.find(&x.DedupKey); ok {
-				res.Dups = append(res.Dups, command.Dup{
-					Ordinal:  p.Ordinal,
-					Of:       first.position,
-					Conflict: first.content != x.ContentHash,
-				})
+			switch verdict, first := s.judge(c, &x, nil); verdict {
+			case isNew:
+			case isCorrected:
+				s.releaseID(c, &x.DedupKey)
+			default:
+				res.Dups = append(res.Dups, command.Dup{Ordinal: p.Ordinal, Of: first.position, Conflict: verdict != isDuplicate})
 				s.reject().set(p.Ordinal)
 				continue
 			}

@@ -67,6 +67,7 @@ type state struct {
 
 	entry     entryState // scratch of applyEntry
 	gathering []*emitter // scratch of prepareEmitters
+	keySlots  []uint32   // scratch of repeatsKey
 	touched   uint64     // keeps the compiler from eliminating dedup.touch
 
 	acceptedBytes uint64 // backs AcceptedBytes; not replicated

@@ -12,23 +12,25 @@ const (
 	HeaderLeader = "Penstock-Leader"
 )
 
-// SendResult is the response to a committed ingest request. Each of its events is stored, unless it is a conflict.
+// SendResult is the response to a committed ingest request. Each of its events is stored now or was before.
 type SendResult struct {
 	Index      uint64 `json:"index"` // of the log entry
 	Accepted   int    `json:"accepted"`
 	Duplicates int    `json:"duplicates"`
 	Poisoned   int    `json:"poisoned"`            // invalid, but kept
-	Conflicts  int    `json:"conflicts,omitempty"` // duplicates whose content differs from the original
+	Conflicts  int    `json:"conflicts,omitempty"` // events with the id of a different or cancelled event
 	// Conflicting lists the conflicts in the order of the request, up to the first 1,000.
 	Conflicting []ConflictingEvent `json:"conflicting,omitempty"`
 	Events      []SentEvent        `json:"events,omitempty"` // only with ?detail=1
 }
 
-// ConflictingEvent is an event that was not stored, because its source and id belong to a different or cancelled event.
+// ConflictingEvent is an event that is not delivered, because its source and id belong to a different or cancelled event.
 type ConflictingEvent struct {
 	Ordinal     int      `json:"ordinal"` // the number of the event in the request, from 0
 	ID          string   `json:"id"`
 	DuplicateOf Position `json:"duplicate_of"` // the position of the event that is stored
+	// KeptAs is the new id under which this request has stored the event as poison.
+	KeptAs string `json:"kept_as,omitempty"`
 }
 
 // SentEvent is the result for one event of a request.
@@ -42,7 +44,7 @@ type SentEvent struct {
 
 	// Deduplicated is false if the server generated the id, in which case sending the event again creates a second event.
 	Deduplicated bool `json:"deduplicated"`
-	// Poisoned means that the event is invalid for the channel, which keeps it as poison.
+	// Poisoned means that the event is invalid or a conflict, and that the channel keeps it as poison.
 	Poisoned bool `json:"poisoned,omitempty"`
 }
 

@@ -133,7 +133,7 @@ func (a *app) reportSend(s feed.Summary, source string, failed error) error {
 
 	// Report conflicts beside any other failure, because a run that resumes from the offset will not see them again.
 	if s.Conflicts > 0 {
-		dropped := fmt.Errorf("%d of %d events were dropped, because different or cancelled events already have their ids", s.Conflicts, s.Sent)
+		dropped := fmt.Errorf("%d of %d events will not be delivered, because different or cancelled events already have their ids", s.Conflicts, s.Sent)
 		failed = errors.Join(failed, dropped)
 	}
 

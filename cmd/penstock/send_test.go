@@ -45,21 +45,21 @@ func TestSendFailsIfOtherEventsTookItsIDs(t *testing.T) {
 	code, out, errs := cli(t, f, "1\n2\n", "send", "c", "-o", "json")
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, out, `"conflicts": 1`)
-	require.Contains(t, errs, "1 of 2 events were dropped")
+	require.Contains(t, errs, "1 of 2 events will not be delivered")
 }
 
 func TestSendContinuesAfterARequestOfConflicts(t *testing.T) {
 	code, out, errs := cli(t, rejectingInTurn(t, "422 reused-id"), "1\n2\n3\n", "send", "c", "--batch-events", "1", "-o", "json")
 	require.Equal(t, exitFailed, code)
 	require.JSONEq(t, `{"sent":3,"accepted":2,"duplicates":1,"conflicts":1,"poisoned":0,"retries":0,"unknown":0,"bytes":3,"last_index":7}`, out)
-	require.Contains(t, errs, "1 of 3 events were dropped")
+	require.Contains(t, errs, "1 of 3 events will not be delivered")
 }
 
 func TestSendReportsConflictsBesideALaterFailure(t *testing.T) {
 	code, _, errs := cli(t, rejectingInTurn(t, "422 reused-id", "400 bad-event"), "1\n2\n", "send", "c", "--batch-events", "1")
 	require.Equal(t, exitFailed, code)
 	require.Contains(t, errs, "bad-event")
-	require.Contains(t, errs, "1 of 1 events were dropped")
+	require.Contains(t, errs, "1 of 1 events will not be delivered")
 }
 
 // rejectingInTurn responds with each of the problems once, and then accepts one event for each request.

@@ -27,6 +27,7 @@ const (
 	AlreadyClosed   Status = 12 // the intent has another outcome, or the source's request is already committed
 	NotNeeded       Status = 13 // the events of a carry are no longer needed, or have moved
 	Restoring       Status = 14 // a restore holds the channel, so it takes no new events yet
+	Conflict        Status = 15 // from feature level 2: the events in Dups reuse ids for other content
 )
 
 var statusNames = [...]string{
@@ -44,6 +45,7 @@ var statusNames = [...]string{
 	AlreadyClosed:   "already-closed",
 	NotNeeded:       "not-needed",
 	Restoring:       "restoring",
+	Conflict:        "conflict",
 }
 
 // String returns the status's name.
@@ -242,7 +244,7 @@ func openResult(b []byte, want byte) (wire.Reader, Status, error) {
 	}
 
 	s := Status(b[2])
-	if s < OK || s > Restoring {
+	if s < OK || s > Conflict {
 		return wire.Reader{}, 0, fmt.Errorf("decode result: status %d: %w", b[2], ErrUnknown)
 	}
 	return wire.NewReader(b[3:]), s, nil

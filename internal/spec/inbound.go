@@ -112,6 +112,12 @@ type Selector struct {
 	Field string `json:"field,omitempty" yaml:"field"`
 }
 
+// VariesRetries reports whether a webhook with a known id is a retry, whatever its body. A sender guarantees that only for its own ids.
+func (in *Inbound) VariesRetries() bool {
+	scheme := in.SignatureScheme()
+	return scheme.VariesRetries && (in.ID == Selector{} || slices.Contains(scheme.ID, in.ID))
+}
+
 func (in *Inbound) signsTimestamp() bool { return in.SignatureScheme().HMAC.Timed() }
 
 // TimestampTolerance returns Tolerance or its default. It is 0 if the sender signs no timestamp.

@@ -15,6 +15,12 @@ func (in *Inbound) StoredHeaders() []string {
 	return slices.Concat(in.SignatureScheme().Headers, in.Headers)
 }
 
+// IDHeaders returns the lower-case names of the headers by which a handler may detect a duplicate.
+func (in *Inbound) IDHeaders() []string {
+	names := []string{strings.ToLower(in.ID.Header), strings.ToLower(in.SignatureScheme().EventIDHeader)}
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
+}
+
 // MayRestore reports whether the emitter may send a stored header of that name. It repeats the checks of inbound.headers,
 // because an event from a backup or a preview has not passed them.
 func (w *Webhook) MayRestore(name string) bool {

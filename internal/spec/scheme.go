@@ -47,6 +47,12 @@ type Scheme struct {
 	// IDFromBody means that the sender has no id, but puts the event's time into the body, so equal bodies are duplicates.
 	IDFromBody bool
 
+	// VariesRetries means that the sender guarantees its ids, but may change the body when it retries.
+	VariesRetries bool
+
+	// EventIDHeader is a stored header by which handlers may also detect duplicates.
+	EventIDHeader string
+
 	// Headers names the other headers that carry context. They are stored with the event.
 	Headers []string
 
@@ -79,10 +85,11 @@ var schemes = []Scheme{
 		Name: SchemeStripe,
 
 		// Only v1 signatures count, which prevents a downgrade.
-		HMAC:       HMAC{Header: "Stripe-Signature", Prefix: "v1=", TimestampPrefix: "t=", Signed: "{timestamp}.{body}"},
-		ID:         []Selector{{Field: "/id"}},
-		Type:       []Selector{{Field: "/type"}},
-		retriesFor: Duration(72 * time.Hour),
+		HMAC:          HMAC{Header: "Stripe-Signature", Prefix: "v1=", TimestampPrefix: "t=", Signed: "{timestamp}.{body}"},
+		ID:            []Selector{{Field: "/id"}},
+		VariesRetries: true, // pending_webhooks counts down
+		Type:          []Selector{{Field: "/type"}},
+		retriesFor:    Duration(72 * time.Hour),
 	},
 	{
 		// X-Slack-Retry-Num is not stored, because many handlers ignore a request that has it, and would miss the event.
@@ -104,8 +111,9 @@ var schemes = []Scheme{
 		HMAC: HMAC{Header: "X-Shopify-Hmac-Sha256", Encoding: "base64"},
 
 		// X-Shopify-Event-Id is unsuitable, because webhooks of different topics share it.
-		ID:   []Selector{{Header: "X-Shopify-Webhook-Id"}},
-		Type: []Selector{{Header: "X-Shopify-Topic"}},
+		ID:            []Selector{{Header: "X-Shopify-Webhook-Id"}},
+		Type:          []Selector{{Header: "X-Shopify-Topic"}},
+		EventIDHeader: "X-Shopify-Event-Id",
 		Headers: []string{
 			"X-Shopify-Shop-Domain", "X-Shopify-API-Version", "X-Shopify-Event-Id", "X-Shopify-Triggered-At",
 			"X-Shopify-Sub-Topic", "X-Shopify-Name", "X-Shopify-Test",

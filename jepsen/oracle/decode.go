@@ -92,6 +92,8 @@ func decodeCommand(b []byte) ([]Command, error) {
 			request.Request.OfMove = true
 		}
 		return []Command{request}, err
+	case command.Feature:
+		return []Command{{Level: c.Level}}, nil
 	case command.Yield:
 		return []Command{{Yield: c.Index}}, nil
 	case command.Assign:
@@ -146,8 +148,17 @@ func decodeRequest(body []byte) (Command, error) {
 	header := raw.Header()
 	b := &Request{ChannelIndex: header.ChannelIndex, SpecVersion: header.SpecVersion}
 	for i := range events {
-		server := raw.Envelope(i).Flags&event.FlagServerID != 0
-		b.Events = append(b.Events, Event{Source: events[i].Source, ID: events[i].ID, ServerID: server})
+		x := raw.Envelope(i)
+		reuses, _ := events[i].Extension(event.ExtensionConflict)
+		b.Events = append(b.Events, Event{
+			Source:    events[i].Source,
+			ID:        events[i].ID,
+			ServerID:  x.Flags&event.FlagServerID != 0,
+			Content:   x.ContentHash,
+			Poison:    x.Flags&event.FlagPoison != 0,
+			FirstWins: x.Flags&event.FlagFirstWins != 0,
+			Reuses:    reuses,
+		})
 	}
 	if o := header.Offset; o != nil {
 		b.Offset = &Offset{Source: o.Source, Partition: o.Partition, Position: o.Position, Record: o.Record, Closed: o.Closed}

@@ -31,6 +31,8 @@ type Command struct {
 	Request *Request `json:"batch,omitempty"`
 	// Yield is the index below which resolved events stop being readable, for lack of space.
 	Yield uint64 `json:"yield,omitempty"`
+	// Level is the feature level that the cluster has reached.
+	Level uint64 `json:"level,omitempty"`
 }
 
 // Put creates or changes a channel.
@@ -73,6 +75,11 @@ type Event struct {
 	Source   string `json:"s"`
 	ID       string `json:"id"`
 	ServerID bool   `json:"server,omitempty"`
+
+	Content   uint64 `json:"content,omitempty"` // its hash
+	Poison    bool   `json:"poison,omitempty"`
+	FirstWins bool   `json:"first_wins,omitempty"`
+	Reuses    string `json:"reuses,omitempty"` // the id with which a kept conflict has arrived
 }
 
 // Offset is a source offset committed with a request.
@@ -107,7 +114,8 @@ type State struct {
 
 	// Undecided has the channels with a source plugin. This package does not know which of its requests count.
 	Undecided map[string]bool
-	Rejected  int                // requests that were stale
+	Rejected  int // requests that were stale or had conflicts
+	Level     uint64
 	Offsets   map[string]Offset  // channel + source + partition
 	Owners    map[string][]Owner // by emitter name, in order
 }
@@ -119,7 +127,7 @@ type channel struct {
 	spec     string
 	window   int64
 	emitters []string
-	seen     map[string]int64 // source + id -> stamp of the first
+	seen     map[identity]first
 }
 
 // Differences describes each index up to upTo at which two nodes hold different entries. upTo must be committed, because
@@ -232,6 +240,8 @@ func Apply(entries []Entry) State {
 				put(e.Index, c.Put, byName, byIndex, emitters, &created)
 			case c.Assign != nil:
 				s.assign(e, c.Assign, emitters[c.Assign.EmitterIndex])
+			case c.Level > 0:
+				s.Level = max(s.Level, c.Level)
 			case c.Delete != "":
 				if ch := byName[c.Delete]; ch != nil {
 					delete(byName, c.Delete)
@@ -260,7 +270,7 @@ func put(index uint64, p *Put, byName map[string]*channel, byIndex map[uint64]*c
 	case ch == nil && p.IfVersion > 0, ch != nil && (ch.spec == p.Spec || (p.IfVersion > 0 && p.IfVersion != ch.version)):
 		return
 	case ch == nil:
-		ch = &channel{name: p.Name, creation: create(), seen: map[string]int64{}}
+		ch = &channel{name: p.Name, creation: create(), seen: map[identity]first{}}
 		byName[p.Name] = ch
 		byIndex[ch.creation] = ch
 	}
@@ -298,16 +308,18 @@ func (s *State) request(e Entry, b *Request, ch *channel, ordinal int) {
 		s.Undecided[ch.name] = true
 	}
 
+	accepted, ok := ch.deduplicate(b.Events, e.Stamp, s.Level)
+	if !ok {
+		s.Rejected++
+		return
+	}
+
 	for i, ev := range b.Events {
-		key := ev.Source + "\x00" + ev.ID
-		if at, ok := ch.seen[key]; ok && !ev.ServerID && e.Stamp-at <= ch.window {
+		if !accepted[i] {
 			s.Duplicates[ch.name]++
 			continue
 		}
 
-		if !ev.ServerID {
-			ch.seen[key] = e.Stamp
-		}
 		s.Accepted[ch.name] = append(s.Accepted[ch.name], Accepted{
 			Position: fmt.Sprintf("%d.%d", e.Index, ordinal+i),
 			Source:   ev.Source,

@@ -35,6 +35,9 @@ func (p plan) specs() map[string]string {
 	if p.Offsets {
 		specs[workload.Offsets] = workload.Specs(func(string) string { return base }, p.keep().String())[workload.Offsets]
 	}
+	if p.reusesIDs() {
+		specs[reuseChannel] = string(reuseSpec())
+	}
 	if p.Timed {
 		maps.Copy(specs, workload.TimedSpec(base, timedWindow, timedWindow/2))
 	}

@@ -184,6 +184,10 @@ func (r *run) underLoad() {
 
 	r.loaded.Store(true)
 	r.startClients(&clients, stop, last)
+	reuser := &reuser{run: r, acknowledged: map[string]string{}}
+	if r.plan.reusesIDs() {
+		clients.Go(func() { reuser.send(stop) })
+	}
 	clients.Go(func() { r.backups.disturb(stop) })
 	clients.Go(func() { r.backups.changeKeysAndClone(stop) })
 	clients.Go(func() { r.backups.watchSaved(stop) })
@@ -210,6 +214,9 @@ func (r *run) underLoad() {
 
 	defer time.AfterFunc(r.bound(resolveTimeout), endRetries).Stop()
 	clients.Wait()
+	if r.plan.reusesIDs() {
+		r.within("events with reused ids stored", healthTimeout, reuser.check)
+	}
 	r.within("writers settled", 0, func(context.Context) error {
 		if left := r.env.Unsettled(); len(left) > 0 {
 			return fmt.Errorf("given up: %v", left)

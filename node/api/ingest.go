@@ -1,16 +1,19 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"os"
+	"slices"
 	"strconv"
 	"time"
 
 	"penstock/client/apitype"
 	"penstock/event"
+	"penstock/fsm/command"
 	"penstock/node/ingest"
 	"penstock/node/ingest/intake"
 )
@@ -133,21 +136,19 @@ func responseOfReceipt(r *http.Request, result ingest.Receipt) *apitype.SendResu
 const maxListedConflicts = 1000
 
 func listConflicts(receipt ingest.Receipt) []apitype.ConflictingEvent {
-	var conflicts []apitype.ConflictingEvent
-	for _, d := range receipt.Dups {
-		if !d.Conflict {
-			continue
-		}
+	all := slices.DeleteFunc(slices.Concat(receipt.Dups, receipt.Kept), func(d command.Dup) bool { return !d.Conflict })
+	slices.SortFunc(all, func(a, b command.Dup) int { return cmp.Compare(a.Ordinal, b.Ordinal) })
 
+	var conflicts []apitype.ConflictingEvent
+	for _, d := range all[:min(len(all), maxListedConflicts)] {
 		ordinal := int(d.Ordinal - receipt.FirstOrdinal)
-		conflicts = append(conflicts, apitype.ConflictingEvent{
-			Ordinal:     ordinal,
-			ID:          receipt.Events[ordinal].ID,
-			DuplicateOf: apitype.Position(d.Of),
-		})
-		if len(conflicts) == maxListedConflicts {
-			break
+		e := &receipt.Events[ordinal]
+
+		conflict := apitype.ConflictingEvent{Ordinal: ordinal, ID: e.ID, DuplicateOf: apitype.Position(d.Of)}
+		if reused, kept := e.Extension(event.ExtensionConflict); kept {
+			conflict.ID, conflict.KeptAs = reused, e.ID
 		}
+		conflicts = append(conflicts, conflict)
 	}
 	return conflicts
 }
@@ -176,6 +177,12 @@ func detail(result ingest.Receipt) []apitype.SentEvent {
 		out[i].Position = original
 		out[i].DuplicateOf = &original
 		out[i].Conflict = d.Conflict
+	}
+
+	for _, d := range result.Kept {
+		original := apitype.Position(d.Of)
+		i := d.Ordinal - result.FirstOrdinal
+		out[i].DuplicateOf, out[i].Conflict = &original, true
 	}
 	return out
 }

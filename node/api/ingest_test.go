@@ -434,7 +434,7 @@ func TestNoNewEventsWhileTooMuchIsUndelivered(t *testing.T) {
 		require.Equal(t, "no", p.Committed)
 
 		orders, _ := s.api.deps.Machine.Channel("orders")
-		_, rejected := s.api.deps.Ingest.EncodeRecords(t.Context(), nil, orders, nil)
+		_, rejected := s.api.deps.Ingest.EncodeRecords(t.Context(), nil, orders, nil, new(ingest.Conflicts))
 		require.ErrorContains(t, rejected, "billing", "a source must wait too")
 	})
 }

@@ -45,7 +45,7 @@ var reasonTexts = map[string]reasonText{
 	"too-large":              {why: "over a size limit", remedy: "Send smaller requests. The response to the sender names the limit that was exceeded."},
 	"unsupported-media-type": {why: "with an unsupported content type or encoding", remedy: fixTheSender},
 	"conflict":               {why: "with an offset that Penstock cannot store", remedy: fixTheSender},
-	ReasonReusedID:           {why: "with the id of an earlier event that has other content or was cancelled", remedy: "Let the sender give each event its own id, and send these events again. The response to the sender names the id."},
+	ReasonReusedID:           {why: "with the id of an earlier event that has other content or was cancelled", remedy: "Let the sender give each event its own id. Replay the events that were kept as poison, and send the others again. The response to the sender names the id."},
 	reasonHandshake:          {why: "with a failed TLS handshake", remedy: "Check that the sender uses https and trusts the nodes' certificates, and check its own certificate. Handshakes also time out on an overloaded node, so check its CPU and the sender's timeout. The log level debug shows the error.", retried: true},
 	ReasonNoChannel:          {why: "for this name", remedy: "Create the channel, or correct its name in the sender."},
 	ReasonFull:               {why: "for lack of space"},

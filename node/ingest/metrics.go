@@ -3,9 +3,7 @@ package ingest
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
-	"penstock/fsm"
 	"penstock/fsm/command"
-	"penstock/node/ingest/conflict"
 )
 
 // eventCounters count the events of producers and inbound webhooks, by result. Sources have counters of their own.
@@ -62,28 +60,5 @@ func registerMetrics(reg prometheus.Registerer, admissions ...*Admission) eventC
 		poisoned:  events.WithLabelValues("poisoned"),
 		rejected:  events.WithLabelValues("rejected"),
 		unknown:   events.WithLabelValues("unknown"),
-	}
-}
-
-var conflictsDesc = prometheus.NewDesc("penstock_inbound_conflicts_total",
-	"Events of inbound webhooks that were dropped because a different event has their id (included in the channel's duplicates). "+
-		"Each node counts those that it has received.",
-	[]string{"channel"}, nil)
-
-// conflictMetric has a series for each channel that takes inbound webhooks.
-type conflictMetric struct {
-	machine   *fsm.Machine
-	conflicts *conflict.Counter
-}
-
-// Describe implements prometheus.Collector.
-func (conflictMetric) Describe(out chan<- *prometheus.Desc) { out <- conflictsDesc }
-
-// Collect implements prometheus.Collector.
-func (m conflictMetric) Collect(out chan<- prometheus.Metric) {
-	for _, ch := range m.machine.Channels() {
-		if ch.Spec.Inbound != nil {
-			out <- prometheus.MustNewConstMetric(conflictsDesc, prometheus.CounterValue, float64(m.conflicts.Total(ch.Index)), ch.Name)
-		}
 	}
 }

@@ -167,7 +167,7 @@ func TestAFullDiskOrLogStopsProducersAndSources(t *testing.T) {
 
 		_, err := s.accept(t.Context(), ch, nil, oneEvent)
 		require.Equal(t, full, ReasonOf(err) == StorageFull, "%+v", stats)
-		_, err = s.EncodeRecords(t.Context(), nil, ch, oneEvent)
+		_, err = s.EncodeRecords(t.Context(), nil, ch, oneEvent, new(Conflicts))
 		require.Equal(t, full, ReasonOf(err) == StorageFull, "%+v", stats)
 	}
 }
@@ -184,7 +184,7 @@ func TestTheBacklogOfAnyEmitterStopsProducersOnlyAboveItsLimit(t *testing.T) {
 
 	for limit, full := range map[spec.Size]bool{backlog: false, backlog - 1: true} {
 		ch.Spec.Retention = spec.Retention{MaxUnresolved: limit}
-		_, err := s.EncodeRecords(t.Context(), nil, ch, oneEvent)
+		_, err := s.EncodeRecords(t.Context(), nil, ch, oneEvent, new(Conflicts))
 		require.Equal(t, full, ReasonOf(err) == BacklogFull, "limit %v: %v", limit, err)
 	}
 }
@@ -199,7 +199,7 @@ func TestASourcesInvalidRecordCommitsAsPoisonWhereAProducersIsRejected(t *testin
 	_, err := s.accept(t.Context(), ch, nil, records)
 	require.Equal(t, Invalid, ReasonOf(err))
 
-	cmd, err := s.EncodeRecords(t.Context(), command.EncodeRequest(nil), ch, records)
+	cmd, err := s.EncodeRecords(t.Context(), command.EncodeRequest(nil), ch, records, new(Conflicts))
 	require.NoError(t, err)
 	result, err := command.CommitEncoded[command.RequestResult](t.Context(), bed, cmd)
 	require.NoError(t, err)
@@ -214,7 +214,7 @@ func TestARequestThatCannotBeCheckedOrEncodedSaysWhyAndCommitsNothing(t *testing
 
 	_, err := s.accept(t.Context(), broken, nil, oneEvent)
 	require.Equal(t, BadSchema, ReasonOf(err), err)
-	_, err = s.EncodeRecords(t.Context(), nil, broken, oneEvent)
+	_, err = s.EncodeRecords(t.Context(), nil, broken, oneEvent, new(Conflicts))
 	require.Equal(t, BadSchema, ReasonOf(err), err)
 
 	ended, cancel := context.WithCancel(t.Context())

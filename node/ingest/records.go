@@ -10,9 +10,9 @@ import (
 	"penstock/node/storage/retention"
 )
 
-// EncodeRecords checks the records of a source, and appends them to the start of its command. Invalid records become
-// poison. An error means that the channel or the node has no capacity at the moment.
-func (s *Service) EncodeRecords(ctx context.Context, cmd []byte, ch fsm.ChannelInfo, records []event.Event) ([]byte, error) {
+// EncodeRecords checks the records of a source, and appends them to the start of its command. Invalid records and
+// conflicts become poison. An error means that the channel or the node has no capacity at the moment.
+func (s *Service) EncodeRecords(ctx context.Context, cmd []byte, ch fsm.ChannelInfo, records []event.Event, conflicts *Conflicts) ([]byte, error) {
 	// Check the capacity first, because a waiting source calls this repeatedly.
 	bytes := bytesOf(records)
 	if err := s.checkCapacity(ch, retention.Demand{Bytes: bytes}, limitBacklog); err != nil {
@@ -29,5 +29,5 @@ func (s *Service) EncodeRecords(ctx context.Context, cmd []byte, ch fsm.ChannelI
 	if err != nil {
 		return nil, err
 	}
-	return s.encode(cmd, ch, nil, checked, poison)
+	return s.encode(cmd, ch, nil, conflicts.prepare(s.deps.Machine, ch, records, checked, poison))
 }

@@ -42,7 +42,7 @@ func (s *Service) Restore(ctx context.Context, ch fsm.ChannelInfo, step command.
 		}
 	}
 
-	cmd, err := s.encode(step.Append(nil), ch, nil, copies, nil)
+	cmd, err := s.encode(step.Append(nil), ch, nil, new(Conflicts).prepare(s.deps.Machine, ch, copies, copies, nil))
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,6 @@ import (
 	"penstock/fsm"
 	"penstock/internal/limit/cores"
 	"penstock/internal/secret"
-	"penstock/node/ingest/conflict"
 	"penstock/node/ingest/intake"
 	"penstock/node/tracing"
 	"penstock/wal"
@@ -67,7 +66,6 @@ type Service struct {
 	checker            intake.Checker
 	inFlight           inFlight
 	events             eventCounters
-	webhookConflicts   *conflict.Counter
 	secretWarnings     rate.Sometimes
 	forUnauthenticated sharedCatchUp
 }
@@ -82,10 +80,8 @@ func New(cfg Config, deps Deps) *Service {
 		secretWarnings: rate.Sometimes{Interval: time.Minute},
 		inFlight:       inFlight{byChannel: map[uint64]int64{}},
 	}
-	s.webhookConflicts = conflict.NewCounter("channel dropped inbound webhooks whose ids belong to different events", s.channelExists)
 
 	s.events = registerMetrics(deps.Metrics, s.Producers, s.Webhooks, s.Unverified)
-	deps.Metrics.MustRegister(conflictMetric{deps.Machine, s.webhookConflicts})
 
 	s.SetConfig(cfg)
 	return s

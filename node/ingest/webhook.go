@@ -103,13 +103,13 @@ func (r *Request) AcceptWebhook(ctx context.Context, ch fsm.ChannelInfo, request
 		}
 
 		// The first trace span starts here, so an unauthenticated caller cannot cause one.
-		receipt.Receipt, err = s.commit(ctx, ch, nil, events, intake.KeepInvalid)
-		if err != nil {
-			return receipt, err
-		}
-
-		s.webhookConflicts.Note(ch.Index, receipt.Dups, s.deps.Logger, "channel", ch.Name)
-		return receipt, nil
+		receipt.Receipt, err = s.commit(ctx, ch, submission{
+			in:        plainRequest,
+			events:    events,
+			policy:    intake.KeepInvalid,
+			conflicts: Conflicts{content: message.Content(), idHeaders: ch.Spec.Inbound.IDHeaders()},
+		})
+		return receipt, err
 	})
 
 	s.events.count(len(events), &receipt.RequestResult, err)

@@ -41,7 +41,7 @@ func (t *Tracer) Ingest(channel string, events []event.Event) Ingest {
 
 // Commit begins the span of the wait for a majority. Call it at most once.
 func (in *Ingest) Commit() {
-	if in.span != nil {
+	if in.span != nil && in.commit == nil { // a request with conflicts is proposed again
 		_, in.commit = in.tracer.otel.Start(trace.ContextWithSpan(context.Background(), in.span), "commit "+in.channel)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"mime"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -104,6 +105,27 @@ func (m Message) Events(lim event.Limits, newID func() string) []event.Event {
 		events[i].SetOwn(event.ExtensionHeaders, headers)
 	}
 	return events
+}
+
+// Content returns a function for the content hash of the message's events, or nil if the first webhook with an id always wins.
+// The hash ignores what the spec makes of the body, and whether the event is valid.
+func (m Message) Content() func(*event.Event) uint64 {
+	in := m.channel.Inbound
+	if m.derivesID() || in.VariesRetries() {
+		return nil
+	}
+
+	// Two webhooks with the same body are still different events if a header gives them different types or keys.
+	var names, labels []string
+	for _, s := range slices.Concat(in.SignatureScheme().Type, []spec.Selector{in.Type, in.Key}) {
+		if s.Header != "" {
+			names = append(names, strings.ToLower(s.Header))
+			labels = append(labels, m.request.Header.Get(s.Header))
+		}
+	}
+
+	settings := strings.Join(names, " ")
+	return func(e *event.Event) uint64 { return event.SentContent(event.DataHashOf(e), settings, labels...) }
 }
 
 // storedHeaders returns the value of event.ExtensionHeaders.

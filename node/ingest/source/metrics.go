@@ -6,9 +6,6 @@ var (
 	eventsDesc = prometheus.NewDesc("penstock_source_events_total",
 		"Events that a source has committed: accepted, duplicate, or poisoned (included in accepted). The same on every node.",
 		[]string{"channel", "source", "result"}, nil)
-	conflictsDesc = prometheus.NewDesc("penstock_source_conflicts_total",
-		"Records that were dropped because a different event has their id (included in the source's duplicates). Each node counts those that it has read.",
-		[]string{"channel", "source"}, nil)
 	upDesc = prometheus.NewDesc("penstock_source_up",
 		"1 while the source is running, 0 while it starts, waits or fails. Only its owner reports it.", []string{"channel", "source"}, nil)
 	abandonedDesc = prometheus.NewDesc("penstock_source_cleanups_abandoned_total",
@@ -17,7 +14,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (s *Service) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{eventsDesc, conflictsDesc, upDesc, abandonedDesc} {
+	for _, d := range []*prometheus.Desc{eventsDesc, upDesc, abandonedDesc} {
 		ch <- d
 	}
 }
@@ -36,7 +33,6 @@ func (s *Service) Collect(ch chan<- prometheus.Metric) {
 		count(eventsDesc, x.Accepted, x.Channel, x.Name, "accepted")
 		count(eventsDesc, x.Duplicates, x.Channel, x.Name, "duplicate")
 		count(eventsDesc, x.Poisoned, x.Channel, x.Name, "poisoned")
-		count(conflictsDesc, s.conflicts.Total(x.Index), x.Channel, x.Name)
 
 		r := s.mu.runners[x.Index]
 		if r == nil {

@@ -17,7 +17,7 @@ import (
 	"penstock/emit"
 	"penstock/event"
 	"penstock/fsm"
-	"penstock/node/ingest/conflict"
+	"penstock/node/ingest"
 	"penstock/node/tracing"
 )
 
@@ -41,7 +41,7 @@ type Cluster interface {
 type Ingest interface {
 	Limits() event.Limits
 	// EncodeRecords validates the records and appends them to dst. After an error, try again later.
-	EncodeRecords(ctx context.Context, dst []byte, ch fsm.ChannelInfo, records []event.Event) ([]byte, error)
+	EncodeRecords(ctx context.Context, dst []byte, ch fsm.ChannelInfo, records []event.Event, conflicts *ingest.Conflicts) ([]byte, error)
 }
 
 // Deps are the parts that a Service works with. All are required.
@@ -61,8 +61,6 @@ type Deps struct {
 // Service runs sources. It is a prometheus.Collector, and is safe for concurrent use.
 type Service struct {
 	deps Deps
-	// conflicts outlasts the runners, so that a pause or a move hides nothing from the metric.
-	conflicts *conflict.Counter
 
 	mu struct {
 		sync.Mutex
@@ -75,10 +73,6 @@ type Service struct {
 func New(deps Deps) *Service {
 	s := &Service{deps: deps}
 	s.mu.runners = map[uint64]*runner{}
-	s.conflicts = conflict.NewCounter("source dropped records whose ids belong to different events", func(index uint64) bool {
-		_, exists := s.deps.Machine.Source(index)
-		return exists
-	})
 
 	statusMethod.Handle(deps.Cluster, s.statusHere)
 	return s
@@ -86,7 +80,7 @@ func New(deps Deps) *Service {
 
 // Run runs a source until ctx ends, or cleans up after a removed one. Calls for one source must not overlap.
 func (s *Service) Run(ctx context.Context, info fsm.SourceInfo) {
-	r := newRunner(s.deps, info, s.conflicts)
+	r := newRunner(s.deps, info)
 	s.mu.Lock()
 	s.mu.runners[info.Index] = r
 	s.mu.Unlock()

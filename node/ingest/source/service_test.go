@@ -23,6 +23,7 @@ import (
 	"penstock/internal/loop"
 	"penstock/internal/spec"
 	"penstock/internal/untrusted"
+	"penstock/node/ingest"
 	"penstock/node/internal/testbed"
 	"penstock/plugin/pluginv1"
 )
@@ -141,7 +142,7 @@ func (r *rig) Valid() bool {
 	}
 }
 
-func (r *rig) EncodeRecords(_ context.Context, dst []byte, ch fsm.ChannelInfo, records []event.Event) ([]byte, error) {
+func (r *rig) EncodeRecords(_ context.Context, dst []byte, ch fsm.ChannelInfo, records []event.Event, _ *ingest.Conflicts) ([]byte, error) {
 	if err := r.step("encode"); err != nil {
 		return nil, err
 	}
