@@ -44,6 +44,7 @@ type Producer struct {
 
 	// resuming counts the calls to Send whose event is committed, but whose goroutine has not woken up yet.
 	resuming sync.WaitGroup
+	unseen   unseenFailures
 
 	mu          sync.Mutex
 	queue       list.List // of *Future, oldest first, including the events in flight
@@ -59,6 +60,9 @@ type Future struct {
 	err     error
 	awaited bool // by a call of Send
 
+	unseen        *unseenFailures
+	seen, counted bool // guarded by unseen.mu
+
 	// The remaining fields are guarded by Producer.mu.
 	ctx          context.Context
 	unwatch      func() bool
@@ -73,6 +77,7 @@ func (f *Future) Done() <-chan struct{} { return f.done }
 
 // Wait blocks until the event has an outcome, which is at the latest when the context passed to Enqueue ends.
 func (f *Future) Wait() (Receipt, error) {
+	f.unseen.look(f)
 	<-f.done
 	return f.receipt, f.err
 }
@@ -135,13 +140,14 @@ func (p *Producer) enqueue(ctx context.Context, e Event, awaited bool) *Future {
 		e.ID = rand.Text()
 	}
 
-	f := &Future{done: make(chan struct{}), receipt: Receipt{ID: e.ID}, awaited: awaited, ctx: ctx}
+	f := &Future{done: make(chan struct{}), receipt: Receipt{ID: e.ID}, awaited: awaited, unseen: &p.unseen, seen: awaited, ctx: ctx}
 	text, err := e.encode(p.source)
 	if err == nil {
 		err = p.admit(f, text)
 	}
 	if err != nil {
 		f.err = &NotCommittedError{Err: err}
+		p.unseen.fail(f)
 		close(f.done)
 	}
 	return f
@@ -201,7 +207,8 @@ func (p *Producer) add(f *Future, text []byte) (added bool, err error) {
 }
 
 // Close rejects new events, and waits until all others have their outcome. If ctx ends first, the remaining events fail
-// with ErrClosed, and Close returns an error that counts them. It leaves the Client open, and may be called again.
+// with ErrClosed, and Close returns an error that counts them. Otherwise it returns an error if events have failed
+// and nobody has called their Wait. It leaves the Client open, and may be called again.
 func (p *Producer) Close(ctx context.Context) error {
 	p.mu.Lock()
 	if !p.closed {
@@ -220,10 +227,11 @@ func (p *Producer) Close(ctx context.Context) error {
 	p.stop()
 	<-p.stopped
 
+	unseen := p.unseen.take()
 	if left > 0 {
 		return fmt.Errorf("close producer: gave up %d events: %w", left, ctx.Err())
 	}
-	return nil
+	return unseen
 }
 
 // abandon fails all queued events with ErrClosed, and returns how many there were.
@@ -263,6 +271,9 @@ func (p *Producer) finish(f *Future, r Receipt, err error) {
 	f.err = err
 	if f.awaited && err == nil {
 		p.resuming.Add(1)
+	}
+	if err != nil {
+		p.unseen.fail(f)
 	}
 	close(f.done)
 

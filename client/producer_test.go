@@ -240,3 +240,21 @@ func FuzzAnEventIsEncodedAsOneObjectWithItsValues(f *testing.F) {
 		}
 	})
 }
+
+func TestCloseReportsTheFailuresThatNobodyHasLookedAt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := producerOf(t, ProducerOptions{}, func([]string, func()) { time.Sleep(2 * time.Second) })
+		short, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+
+		seen := p.Enqueue(short, Event{Type: "t"})
+		p.Enqueue(short, Event{Type: "t"})
+		p.Enqueue(ctx, Event{Type: "t", Data: func() {}})
+		_, _ = p.Send(short, Event{Type: "t"})
+		time.Sleep(2 * time.Second)
+		_, _ = seen.Wait()
+
+		equal(t, true, strings.HasPrefix(fmt.Sprint(p.Close(ctx)), "close producer: 2 events have failed"))
+		noError(t, p.Close(ctx))
+	})
+}

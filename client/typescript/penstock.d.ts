@@ -113,7 +113,7 @@ export class Producer {
   cancel(target: CancelTarget, options?: WaitOptions): Promise<Record<string, CancelStatus>>;
   /**
    * Rejects new events, and resolves when all others have their outcome. If the signal aborts first, the remaining events
-   * fail, and close rejects with an error that counts them.
+   * fail, and close rejects with an error that counts them. It also rejects if events have failed and nobody has awaited their receipts.
    */
   close(options?: WaitOptions): Promise<void>;
 }

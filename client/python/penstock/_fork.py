@@ -6,6 +6,7 @@ import threading
 from concurrent.futures import Future, InvalidStateError
 
 from ._event import Receipt, UnknownOutcome
+from ._unseen import Unseen, Watch
 
 ProcessKey = tuple[int, int]
 
@@ -31,12 +32,43 @@ if hasattr(os, "register_at_fork"):  # Windows cannot fork.
 
 
 class ReceiptFuture(Future[Receipt]):
-    """A future that fails with UnknownOutcome in a child process, where it would otherwise stay pending forever."""
+    """A future that fails with UnknownOutcome in a child process, where it would otherwise stay pending forever.
 
-    def __init__(self, id: str) -> None:
+    Its failure counts as unseen until somebody asks for it.
+    """
+
+    def __init__(self, id: str, unseen: Unseen) -> None:
         self._id = id
         self._process = current_process()
+        self._unseen, self._watch = unseen, Watch()
         super().__init__()
+
+    def look(self) -> None:
+        """Notes that somebody has asked for the outcome."""
+        self.done()  # notices a fork
+        self._unseen.look(self._watch)
+
+    def result(self, timeout: float | None = None) -> Receipt:
+        self.exception(timeout)
+        return super().result()
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        # A thread that waits without a timeout will see the outcome, even if close wakes up first.
+        if timeout is None:
+            self.look()
+        error = super().exception(timeout)
+        if error:
+            self.look()
+        return error
+
+    def peek(self) -> BaseException | None:
+        """Returns the error of a future that is done, which stays unseen."""
+        return super().exception()
+
+    def set_exception(self, exception: BaseException | None) -> None:
+        if exception:
+            self._unseen.fail(self._watch, exception)
+        super().set_exception(exception)
 
     # Every method of Future starts by taking this private lock, and so do wait and as_completed. That makes it the one
     # place where we can notice a fork without relying on a hook.
@@ -55,6 +87,7 @@ class ReceiptFuture(Future[Receipt]):
         self._own_condition = threading.Condition()
         self._done_callbacks: list[object] = []
         self._waiters = []
+        self._unseen, self._watch = Unseen(), Watch()
         self._process = current_process()
 
         reason = "the event was enqueued before a fork, so only the parent process sends it and learns its outcome"

@@ -1,13 +1,16 @@
 """Producer and AsyncProducer, which differ only in whether the caller blocks or awaits."""
 
 import asyncio
+import contextlib
 import logging
 import time
+from collections.abc import Generator
 from concurrent.futures import Future, wait
-from typing import Self
+from typing import Any, Self
 
 from ._base import BaseProducer
 from ._event import Event, Receipt
+from ._fork import ReceiptFuture
 from ._queue import CANCELLED, Pending, report
 from ._sender import EXIT_TIMEOUT, deadline_after
 
@@ -25,7 +28,7 @@ class Producer(BaseProducer):
     def send(self, event: Event, timeout: float | None = None) -> Receipt:
         """Returns when the event is committed, or raises NotCommitted or UnknownOutcome."""
         self._reject_own_threads("send")
-        pending = self._admit(event, timeout)
+        pending = self._admit(event, timeout, awaited=True)
         with pending.awaited():
             return pending.future.result()
 
@@ -67,8 +70,10 @@ class Producer(BaseProducer):
             time.sleep(cancellation.pause())
         return statuses
 
-    def _admit(self, event: Event, timeout: float | None) -> Pending:
+    def _admit(self, event: Event, timeout: float | None, *, awaited: bool = False) -> Pending:
         pending = self._sender.submit(event, timeout)
+        if awaited:
+            pending.future.look()
 
         try:
             if pending.admitted:
@@ -81,7 +86,8 @@ class Producer(BaseProducer):
     def close(self, timeout: float | None = None) -> None:
         """Rejects new events, and waits until all others have their outcome.
 
-        After the timeout, the remaining events fail, and close raises a TimeoutError that counts them.
+        After the timeout, the remaining events fail, and close raises a TimeoutError that counts them. Otherwise it raises
+        a RuntimeError if events have failed and nobody has asked their futures for the result or the exception.
         """
         self._reject_own_threads("close")
         if self._queue.stopped.is_set():  # A callback that was triggered by close may call close again.
@@ -94,7 +100,7 @@ class Producer(BaseProducer):
             _log_given_up(self._sender.stop())
             raise
 
-        _raise_given_up(self._sender.stop())
+        _raise_failures(self._sender.stop(), self._queue.unseen.take())
 
     def __enter__(self) -> Self:
         return self
@@ -102,7 +108,10 @@ class Producer(BaseProducer):
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         try:
             self.close(_timeout_after(kind))
-        except TimeoutError as error:  # Don't mask the exception that is ending the program.
+        except (TimeoutError, RuntimeError) as error:
+            if kind is None:
+                raise
+            # Don't mask the exception that is ending the program.
             report(logging.WARNING, str(error))
 
     def _reject_own_threads(self, call: str) -> None:
@@ -122,7 +131,7 @@ class AsyncProducer(BaseProducer):
         Cancelling the task stops the retries, but a request that was already sent may still commit the event. Prefer timeout to
         asyncio.timeout, because its error tells you whether that is possible. Closing logs the number of cancelled events.
         """
-        pending = await self._admit(event, timeout)
+        pending = await self._admit(event, timeout, awaited=True)
         with pending.awaited():
             return await self._outcome_of(pending)
 
@@ -155,8 +164,10 @@ class AsyncProducer(BaseProducer):
             raise
         return statuses
 
-    async def _admit(self, event: Event, timeout: float | None) -> Pending:
+    async def _admit(self, event: Event, timeout: float | None, *, awaited: bool = False) -> Pending:
         pending = self._sender.submit(event, timeout)
+        if awaited:
+            pending.future.look()
 
         try:
             if pending.admitted:
@@ -167,7 +178,7 @@ class AsyncProducer(BaseProducer):
         return pending
 
     def _outcome_of(self, pending: Pending) -> asyncio.Future[Receipt]:
-        outcome = asyncio.wrap_future(pending.future)
+        outcome = _AsyncReceipt(pending.future)
         outcome.add_done_callback(lambda f: self._queue.fail(pending, CANCELLED) if f.cancelled() else None)
         return outcome
 
@@ -175,14 +186,15 @@ class AsyncProducer(BaseProducer):
         """Rejects new events, and waits until all others have their outcome.
 
         After the timeout, the remaining events fail, and close raises a TimeoutError that counts them. After a
-        cancellation they fail too, and the count is logged.
+        cancellation they fail too, and the count is logged. Otherwise it raises a RuntimeError if events have failed and
+        nobody has awaited their futures or asked them for the outcome.
         """
         try:
             await asyncio.wait([asyncio.wrap_future(self._queue.close())], timeout=timeout)
         except BaseException:
             _log_given_up(self._sender.stop())
             raise
-        _raise_given_up(self._sender.stop())
+        _raise_failures(self._sender.stop(), self._queue.unseen.take())
 
     async def __aenter__(self) -> Self:
         return self
@@ -190,8 +202,49 @@ class AsyncProducer(BaseProducer):
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         try:
             await self.close(_timeout_after(kind))
-        except TimeoutError as error:  # Don't mask the exception that is ending the task.
+        except (TimeoutError, RuntimeError) as error:
+            if kind is None:
+                raise
+            # Don't mask the exception that is ending the task.
             report(logging.WARNING, str(error))
+
+
+class _AsyncReceipt(asyncio.Future[Receipt]):
+    """Like asyncio.wrap_future, but a failure stays unseen until somebody asks this future for it."""
+
+    def __init__(self, source: ReceiptFuture) -> None:
+        super().__init__(loop=asyncio.get_running_loop())
+        self._source = source
+        self.add_done_callback(lambda _: source.cancel() if self.cancelled() else None)
+        source.add_done_callback(self._copy_soon)
+
+    def _copy_soon(self, _: object) -> None:
+        with contextlib.suppress(RuntimeError):  # The loop is closed.
+            self.get_loop().call_soon_threadsafe(self._copy)
+
+    def _copy(self) -> None:
+        if self.done():
+            return
+        if self._source.cancelled():
+            self.cancel()
+        elif error := self._source.peek():
+            self.set_exception(error)
+        else:
+            self.set_result(self._source.result())
+
+    def __await__(self) -> Generator[Any, None, Receipt]:
+        self._source.look()
+        return super().__await__()
+
+    def result(self) -> Receipt:
+        if self.done():
+            self._source.look()
+        return super().result()
+
+    def exception(self) -> BaseException | None:
+        if self.done():
+            self._source.look()
+        return super().exception()
 
 
 def _timeout_after(kind: type[BaseException] | None) -> float | None:
@@ -201,9 +254,11 @@ def _timeout_after(kind: type[BaseException] | None) -> float | None:
     return EXIT_TIMEOUT if kind in (SystemExit, asyncio.CancelledError) else None
 
 
-def _raise_given_up(events: int) -> None:
-    if events:
-        raise TimeoutError(f"close producer: gave up {events} events")
+def _raise_failures(given_up: int, unseen: RuntimeError | None) -> None:
+    if given_up:
+        raise TimeoutError(f"close producer: gave up {given_up} events")
+    if unseen:
+        raise unseen
 
 
 def _log_given_up(events: int) -> None:

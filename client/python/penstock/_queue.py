@@ -12,6 +12,8 @@ from concurrent.futures import Future
 from dataclasses import dataclass
 
 from ._event import NotCommitted, Problem, Receipt, UnknownOutcome
+from ._fork import ReceiptFuture
+from ._unseen import Unseen
 
 CANCELLED = "the caller has cancelled it"
 CLOSED = "the producer is closed"
@@ -32,7 +34,7 @@ def report(level: int, loss: str) -> None:
 class Pending:
     id: str
     deadline: float
-    future: Future[Receipt]
+    future: ReceiptFuture
     text: bytes = b""
     admitted: Future[None] | None = None  # set if it had to wait for capacity; done when that wait is over
     started: bool = False  # the future can no longer be cancelled
@@ -74,6 +76,7 @@ class Queue:
         self._cancelled = 0  # the number of events that their callers have cancelled
         self._first_deadline = math.inf
 
+        self.unseen = Unseen()
         self.closed = False
         self._drained = _signal()
         self.stopped = threading.Event()
@@ -178,6 +181,8 @@ class Queue:
             else:
                 event.future.set_exception(_rejected(event, reason, problem))
 
+        if reason == CANCELLED:  # stop reports these
+            event.future.look()
         self._finish(event, resolve, cancelled=reason == CANCELLED)
 
     def futures(self) -> list[Future[Receipt]]:

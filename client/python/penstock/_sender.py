@@ -80,7 +80,7 @@ class Sender:
 
         # uuid4 reads the kernel's random source each time, so forked processes never generate the same ids.
         id = uuid.uuid4().hex if event.id is None or event.id == "" else event.id
-        pending = Pending(id, deadline_after(timeout), ReceiptFuture(id))
+        pending = Pending(id, deadline_after(timeout), ReceiptFuture(id, self.queue.unseen))
 
         try:
             pending.text = encode(event, pending.id, self._source)
@@ -262,6 +262,8 @@ def _close_all() -> None:
         for sender in senders:
             sender.stop()
             _report_failed(outcomes[sender])
+            if earlier := sender.queue.unseen.take():
+                report(logging.ERROR, f"penstock: {earlier}")
 
 
 def _report_failed(futures: list[Future[Receipt]]) -> None:

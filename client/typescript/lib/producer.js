@@ -9,6 +9,7 @@ const { Connection } = require("./connection.js");
 const { NotCommitted, encode, messageOf } = require("./event.js");
 const { Pending, Queue } = require("./queue.js");
 const { Route, concernsOneNode } = require("./route.js");
+const { Unseen } = require("./unseen.js");
 
 // The limits of one request. They are well below a node's defaults.
 const REQUEST_EVENTS = 1000;
@@ -22,6 +23,7 @@ class Producer {
   #newConnection;
   #connection;
   #queue;
+  #unseen = new Unseen();
   // The size limits of the next request, which shrink after failures as client/sender.go explains.
   #events = REQUEST_EVENTS;
   #bodyBytes = REQUEST_BYTES;
@@ -52,14 +54,21 @@ class Producer {
 
   /** @param {Event} event @param {WaitOptions} [options] */
   async send(event, options) {
-    return (await this.enqueue(event, options)).receipt;
+    return this.#submit(event, options).pending.receipt;
   }
 
   /** @param {Event} event @param {WaitOptions} [options] */
-  async enqueue(event, { signal } = {}) {
+  async enqueue(event, options) {
+    const { pending, admitted } = this.#submit(event, options);
+    const receipt = this.#unseen.watch(pending.receipt);
+    await admitted;
+    return { receipt };
+  }
+
+  /** @param {Event} event @param {WaitOptions} [options] */
+  #submit(event, { signal } = {}) {
     const id = event.id ?? "";
     const pending = new Pending(id === "" ? crypto.randomUUID() : id, signal);
-    pending.receipt.catch(() => {}); // Avoid an unhandled rejection if the caller awaits it later.
     const admitted = new Promise((resolve) => (pending.admit = () => resolve(undefined)));
 
     try {
@@ -70,9 +79,7 @@ class Producer {
     } catch (error) {
       this.#queue.fail(pending, messageOf(error));
     }
-
-    await admitted;
-    return { receipt: pending.receipt };
+    return { pending, admitted };
   }
 
   /** @param {CancelTarget} target @param {WaitOptions} [options] */
@@ -104,7 +111,10 @@ class Producer {
 
     signal?.removeEventListener("abort", abandon);
     this.#connection.close();
+
+    const unseen = this.#unseen.take();
     if (left > 0) throw new Error(`close producer: gave up ${left} events`, { cause: signal?.reason });
+    if (unseen) throw unseen;
   }
 
   // Starts the next request, unless one is in flight or the address is backing off.

@@ -83,3 +83,15 @@ test("empty attributes are left out", () => {
   const empty = { type: "t", data: 1, key: "", subject: "", schema: "", contentType: "" };
   assert.equal(encode(empty, "a", "/s"), encode({ type: "t", data: 1 }, "a", "/s"));
 });
+
+test("close reports the failures that nobody has looked at", async () => {
+  const p = producer();
+  const { receipt } = await p.enqueue({ type: "t", data: NaN });
+  await assert.rejects(p.send({ type: "t", data: NaN }), NotCommitted);
+  await assert.rejects(async () => await receipt, NotCommitted);
+  await p.enqueue({ type: "t", data: NaN });
+  await p.enqueue({ type: "t", id: "held-unseen" }, { signal: AbortSignal.timeout(50) });
+
+  await assert.rejects(p.close(), /2 events have failed/);
+  await p.close();
+});

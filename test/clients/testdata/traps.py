@@ -71,6 +71,20 @@ class Traps(unittest.TestCase):
         p.enqueue(Event("t", id="held-2")).add_done_callback(lambda _: p.close())
         self.assertRaises(TimeoutError, p.close, 0)
 
+    def test_close_reports_the_failures_that_nobody_has_looked_at(self):
+        with self.assertRaisesRegex(RuntimeError, "2 events have failed"), producer() as p:
+            seen = p.enqueue(Event("t", id="held-seen"), 0.05)
+            p.enqueue(Event("t", id="held-unseen"), 0.05)
+            p.enqueue(Event("t", ValueError()))
+            self.assertRaises(NotCommitted, p.send, Event("t", ValueError()))
+            seen.exception()
+        p.close()
+
+    def test_unseen_failures_do_not_mask_an_exception(self):
+        with self.assertLogs("penstock"), self.assertRaises(KeyError), producer() as p:
+            p.enqueue(Event("t", ValueError()))
+            raise KeyError
+
     def test_infinity_means_no_timeout(self):
         p = producer(request_timeout=math.inf)
         future = p.enqueue(Event("t", id="repeated-1"), math.inf)
@@ -137,6 +151,16 @@ class AsyncTraps(unittest.IsolatedAsyncioTestCase):
             receipts = await asyncio.gather(*(p.send(Event("t")) for _ in range(30)))
         positions = [float(receipt.position) for receipt in receipts]
         self.assertEqual(sorted(positions), positions)
+
+    async def test_close_reports_the_failures_that_nobody_has_looked_at(self):
+        p = AsyncProducer(os.environ["ADDRESS"], "c", "/s")
+        awaited, gathered, unseen = [await p.enqueue(Event("t", ValueError())) for _ in range(3)]
+        with self.assertRaises(NotCommitted):
+            await awaited
+        await asyncio.gather(gathered, return_exceptions=True)
+        with self.assertRaisesRegex(RuntimeError, "1 events have failed"):
+            await p.close()
+        self.assertIsInstance(unseen.exception(), NotCommitted)
 
     async def test_a_cancelled_close_counts_its_events(self):
         p = AsyncProducer(os.environ["ADDRESS"], "c", "/s")
