@@ -132,7 +132,7 @@ func (e *Event) addExtension(name, value string, kind ExtensionKind) *Error {
 // isOwn reports whether the extension is reserved for the server.
 func isOwn(name string) bool {
 	switch name {
-	case ExtensionIndex, ExtensionOrdinal, ExtensionAccepted, ExtensionOrder, ExtensionInvalid, ExtensionHeaders, ExtensionConflict:
+	case ExtensionIndex, ExtensionOrdinal, ExtensionAccepted, ExtensionOrder, ExtensionInvalid, ExtensionHeaders, ExtensionQuery, ExtensionConflict:
 		return true
 	}
 	return strings.HasPrefix(name, ExtensionQueue)

@@ -10,6 +10,9 @@ import (
 // a source can supply it.
 const ExtensionHeaders = "penstockheaders"
 
+// ExtensionQuery holds the stored parameters of an inbound URL, encoded as a query. It is reserved for the server too.
+const ExtensionQuery = "penstockquery"
+
 // StoredHeaders are the headers that are stored with an inbound webhook.
 type StoredHeaders struct {
 	// Scheme names the signature scheme that verified the webhook.

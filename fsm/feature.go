@@ -25,6 +25,8 @@ const releaseLevel = secondLevel
 // The state has no lines of its own. Only a feature may write a new table or row format, so the
 // state stays readable for older versions until the level rises.
 var features = []feature{
+	{level: secondLevel, name: "inbound.query", key: "inbound.query"},
+	{level: secondLevel, name: "accept_warnings=" + spec.WarningMissingSecrets, value: func(c *spec.Channel) bool { return c.Accepts(spec.WarningMissingSecrets) }},
 	{level: secondLevel, name: "accept_warnings=" + spec.WarningOddTypes, value: func(c *spec.Channel) bool { return c.Accepts(spec.WarningOddTypes) }},
 	{level: secondLevel, name: "emitters.accept_warnings=" + spec.WarningOddTypes, value: func(c *spec.Channel) bool {
 		return slices.ContainsFunc(c.Emitters, func(e spec.Emitter) bool { return e.Accepts(spec.WarningOddTypes) })

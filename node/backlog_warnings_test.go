@@ -21,6 +21,7 @@ func (q queues) previewChange(channel, emitters string) apitype.ChannelPreview {
 }
 
 func TestAChangeSaysIfNewEventsWillWaitForTheBacklog(t *testing.T) {
+	t.Setenv("PENSTOCK_SECRET_HOOK", "a secret")
 	const (
 		none      = `"order":"none"`
 		total     = `"order":"total"`

@@ -419,6 +419,15 @@ var troubles = []trouble{
 		says:     []string{"orders", "without a token", "127.0.0.1"},
 	},
 	{
+		name:     "the file with GitHub's secret is emptied",
+		begin:    func(p *pilot) { p.write("secrets/github", "") },
+		fix:      func(p *pilot) { p.write("secrets/github", githubSecret) },
+		within:   failureNamedWithin,
+		kind:     "secret-unusable",
+		severity: apitype.Critical,
+		says:     []string{"github", "secrets/github"},
+	},
+	{
 		name:     "GitHub signs with another secret",
 		nodes:    3,
 		begin:    inWorld(func(w *world) { w.githubSecret = "a-new-secret" }),

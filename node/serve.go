@@ -272,6 +272,7 @@ func (n *Node) openDiagnosis() {
 		Reader:            n.clientReader(),
 		Filters:           n.filters,
 		Attempts:          n.attempts,
+		Webhooks:          n.ingest,
 		Log:               n.wal.Stats,
 		Tokens:            n.access.Tokens,
 		ContinuousBackup:  n.continuousBackup,

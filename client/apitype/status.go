@@ -30,6 +30,16 @@ type Status struct {
 	// MoreRejections is the number of counts that are left out.
 	Rejections     []Rejections `json:"rejections,omitempty"`
 	MoreRejections int          `json:"more_rejections,omitempty"`
+
+	// DroppedParameters lists up to ?top= channels whose webhooks had query parameters that inbound.query doesn't name.
+	DroppedParameters []DroppedParameters `json:"dropped_parameters,omitempty"`
+}
+
+// DroppedParameters names up to 16 query parameters that a channel has dropped from verified webhooks within the last day.
+type DroppedParameters struct {
+	Channel string `json:"channel"`
+	// Names has "(other)" for a name that is unusual or came without a value, because it may be a secret itself.
+	Names []string `json:"names"`
 }
 
 // Rejections counts the requests that a channel has rejected for one reason, the latest of them within the last hour.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -113,6 +114,7 @@ func (o overview) describe(p *page) {
 	}
 
 	o.rejections(p)
+	o.droppedParameters(p)
 
 	if len(o.Emitters) == 0 {
 		return
@@ -138,6 +140,15 @@ func (o overview) rejections(p *page) {
 	}
 	if o.MoreRejections > 0 {
 		p.paragraph("", "This list leaves out "+humanize.Count(o.MoreRejections, "more line")+".")
+	}
+}
+
+// droppedParameters is no finding, because a parameter may be a secret that is meant to be dropped.
+func (o overview) droppedParameters(p *page) {
+	for _, d := range o.DroppedParameters {
+		p.endLine()
+		p.paragraph("", fmt.Sprintf("Channel %s drops these query parameters of its webhooks: %s. To keep one, add it to inbound.query.",
+			d.Channel, strings.Join(d.Names, ", ")))
 	}
 }
 

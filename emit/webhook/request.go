@@ -6,7 +6,9 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
+	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -106,7 +108,7 @@ func (t target) request(ctx context.Context, b *sink.Batch, several *body) (*htt
 		req.Body = several.reader()
 	}
 
-	req.URL.RawQuery = escapeQuery(req.URL.RawQuery)
+	req.URL.RawQuery = withStoredQuery(escapeQuery(req.URL.RawQuery), b)
 	preventResend(header)
 	req.Header = header
 	if host := header.Get("Host"); host != "" { // net/http sends Request.Host only
@@ -140,6 +142,30 @@ func (t target) restoreHeaders(header http.Header, b *sink.Batch) {
 			header.Set(name, value)
 		}
 	}
+}
+
+// withStoredQuery adds the stored parameters of an inbound URL to the emitter's own query. A sender can't replace or repeat one of
+// the emitter's, and a batch gets none, as with headers.
+func withStoredQuery(own string, b *sink.Batch) string {
+	if b.Several() {
+		return own
+	}
+	text, ok := b.Event(0).Extension(event.ExtensionQuery)
+	if !ok {
+		return own
+	}
+
+	stored, _ := url.ParseQuery(text) // only nodes write it
+	for pair := range strings.SplitSeq(own, "&") {
+		name, _, _ := strings.Cut(pair, "=")
+		name, _ = url.QueryUnescape(name)
+		maps.DeleteFunc(stored, func(other string, _ []string) bool { return strings.EqualFold(other, name) })
+	}
+
+	if own == "" || len(stored) == 0 {
+		return own + stored.Encode()
+	}
+	return own + "&" + stored.Encode()
 }
 
 // preventResend keeps net/http from resending a request that the destination may have read, which would break

@@ -89,3 +89,15 @@ func TestTheQueryOfAStoredURLIsEscaped(t *testing.T) {
 	require.True(t, res.OK)
 	require.Equal(t, `/n?team=on%20call&q=%22%C3%BC%22&sig=a%2Fb+c=&l[]=1`, <-got)
 }
+
+func TestStoredParametersAreAddedToTheURLButReplaceNoneOfItsOwn(t *testing.T) {
+	r := newReceiver(t)
+	got := make(chan string, 1)
+	r.response = func(_ http.ResponseWriter, req *http.Request) { got <- req.RequestURI }
+
+	batch := sinktest.Batch("c", "1")
+	batch.Deliveries[0].Event.SetOwn("penstockquery", "Tenant=other&order=a%26b")
+
+	require.True(t, newSink(t, r.URL+"/n?tenant=ours").Deliver(t.Context(), batch).OK)
+	require.Equal(t, "/n?tenant=ours&order=a%26b", <-got)
+}

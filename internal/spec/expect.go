@@ -44,7 +44,8 @@ const (
 	WarningNoMatch    = "no-match"    // the types or the filter match no recent event
 	WarningRepeats    = "repeats"     // an emitter routinely needs more than one attempt
 
-	WarningOddTypes = "odd-types" // an entry of a channel's or an emitter's types looks like a slip
+	WarningOddTypes       = "odd-types"       // an entry of a channel's or an emitter's types looks like a slip
+	WarningMissingSecrets = "missing-secrets" // no node can use an inbound secret yet
 
 	WarningRejections = "rejections" // a channel keeps rejecting some requests
 	WarningDuplicates = "duplicates" // a channel keeps receiving duplicates

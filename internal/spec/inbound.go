@@ -32,6 +32,9 @@ type Inbound struct {
 	// The names of up to 16 headers to store with each event, in addition to those of the scheme.
 	Headers []string `json:"headers,omitempty" yaml:"headers"`
 
+	// The names of up to 16 parameters of the inbound URL's query to store with each event. Webhook emitters add them to their URL.
+	Query []string `json:"query,omitempty" yaml:"query"`
+
 	// How far a signed timestamp may be in the past or future.
 	// Default: 5m.
 	Tolerance Duration `json:"tolerance,omitzero" yaml:"tolerance" range:"1s to 24h"`
@@ -170,6 +173,7 @@ func (c *Channel) validateInbound(p *problems) {
 	in.validateVerifyToken(p)
 	in.validateTolerance(p)
 	in.validateHeaders(p)
+	in.validateQuery(p)
 
 	scheme := in.SignatureScheme()
 	in.ID.validate(p, "inbound.id", scheme)
@@ -187,6 +191,25 @@ func (c *Channel) validateInbound(p *problems) {
 	hasID := in.ID != (Selector{}) || len(c.IDFrom) > 0
 	if needsID && !hasID {
 		p.add("inbound.id", "is required by exactly-once, unless the channel has id_from")
+	}
+}
+
+// The limits of inbound.query.
+const (
+	maxInboundParameters  = 16
+	maxParameterNameBytes = 64
+)
+
+func (in *Inbound) validateQuery(p *problems) {
+	if len(in.Query) > maxInboundParameters {
+		p.add("inbound.query", "%d parameters, more than the limit of %d", len(in.Query), maxInboundParameters)
+		return
+	}
+
+	for i, name := range in.Query {
+		if name == "" || len(name) > maxParameterNameBytes || strings.ContainsAny(name, "?&=*, ") {
+			p.add(fmt.Sprintf("inbound.query[%d]", i), "%.64q is not the exact name of one parameter, of at most %d bytes", name, maxParameterNameBytes)
+		}
 	}
 }
 

@@ -112,8 +112,9 @@ type Channel struct {
 	Emitters []Emitter `json:"emitters" yaml:"emitters"`
 
 	// Turns off the [warning](../operate/runbook.md#outcomes-changed) about a rise in rejected requests, in duplicates, or in
-	// events that reach no emitter. `odd-types` allows [types that look mistyped](../guides/routing.md#match-by-type).
-	AcceptWarnings []string `json:"accept_warnings,omitempty" yaml:"accept_warnings" values:"rejections duplicates unrouted odd-types"`
+	// events that reach no emitter. `odd-types` allows [types that look mistyped](../guides/routing.md#match-by-type), and
+	// `missing-secrets` allows inbound secrets that no node can read yet.
+	AcceptWarnings []string `json:"accept_warnings,omitempty" yaml:"accept_warnings" values:"rejections duplicates unrouted odd-types missing-secrets"`
 
 	// [Versions of the schema](../guides/plugins.md#schema-versions).
 	// Allowed: up to 64 JSON Schemas, by `dataschema`.

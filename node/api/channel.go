@@ -158,6 +158,9 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit
 	if prob := a.checkResults(have, want); prob != nil {
 		return putResponse{}, a.rejectSpec(ctx, r, action, prob)
 	}
+	if prob := a.checkInboundSecrets(ctx, have, want); prob != nil {
+		return putResponse{}, a.rejectSpec(ctx, r, action, prob)
+	}
 	if prob := a.checkBarriers(have, want); prob != nil {
 		return putResponse{}, a.rejectSpec(ctx, r, action, prob)
 	}

@@ -124,9 +124,10 @@ func TestADryRunShowsValuesAndUnreadableSecrets(t *testing.T) {
 func TestApplyWarnsOfASecretThatIsNoSigningKey(t *testing.T) {
 	s := newSurface(t)
 	t.Setenv("TEST_SHORT", "whsec_YQ==")
+	t.Setenv("TEST_LONG", "whsec_c2l4dGVlbiBieXRlcyBvciBtb3JlIG9mIGEga2V5")
 	for _, part := range []string{
 		`"emitters":[{"name":"e","kind":"webhook","webhook":{"url":"http://127.0.0.1/","secrets":["${env:TEST_SHORT}"]}}]`,
-		`"inbound":{"scheme":"standard-webhooks","secrets":["${env:TEST_SHORT}"]}`,
+		`"inbound":{"scheme":"standard-webhooks","secrets":["${env:TEST_LONG}","${env:TEST_SHORT}"]}`,
 	} {
 		var got struct{ Warnings []string }
 		s.call("PUT", "/v1/channels/c?dry_run=true", `{"semantics":"at-least-once","order":"none",`+part+`}`).ok(&got)

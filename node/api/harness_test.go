@@ -135,6 +135,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 		Backups:  func() backup.State { return backup.State{} },
 		Reader:   reader,
 		Filters:  filters,
+		Webhooks: service,
 	})
 	registry.MustRegister(diagnosis)
 	panics := prometheus.NewCounter(prometheus.CounterOpts{Name: "penstock_node_panics_total"})

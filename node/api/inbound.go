@@ -66,7 +66,7 @@ func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
 	}
 	defer request.Leave()
 
-	webhook := inbound.Request{Header: r.Header}
+	webhook := inbound.Request{Header: r.Header, Query: r.URL.RawQuery}
 	err = upload.read(func() error {
 		return readWebhook(&webhook, uploadBody{request.Body(ctx, r.Body), ctx, upload}, a.deps.Ingest.Limits())
 	})

@@ -12,5 +12,6 @@ func TestCallsBetweenNodesKeepTheirFields(t *testing.T) {
 		hashesMethod.Messages(),
 		historyMethod.Messages(),
 		reportMethod.Messages(),
+		secretsMethod.Messages(),
 	)
 }

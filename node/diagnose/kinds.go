@@ -39,6 +39,7 @@ var (
 	// Channels.
 	restoreUnfinished = declare("restore-unfinished", ownProblem, "A restore of the channel was started, but has not finished.")
 	channelFull       = declare("channel-full", problemIngest, "The channel is rejecting events because it is out of space.")
+	secretUnusable    = declare("secret-unusable", problemIngest, "A node cannot use a secret of the channel's inbound webhooks.")
 	channelRejecting  = declare("channel-rejecting", problemIngest, "All requests to the channel are being rejected.")
 	channelUnknown    = declare("channel-unknown", ownProblem, "A producer is sending events to a channel that does not exist.")
 

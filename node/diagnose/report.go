@@ -31,6 +31,7 @@ type report struct {
 	Waiting    []waitingSince           `json:"waiting,omitempty"`
 	Sources    map[uint64]source.Health `json:"sources"`
 	Tokens     []apitype.Token          `json:"tokens,omitempty"`
+	Inbound    map[uint64]inboundReport `json:"inbound,omitempty"`
 
 	Level       levelReport        `json:"level,omitzero"`
 	Differences []comparison       `json:"differences,omitempty"`
@@ -54,6 +55,7 @@ func (s *Service) reportHere(ctx context.Context, _ struct{}) (*report, error) {
 		Backup:     s.backupReport(),
 		Repeated:   s.repeats.changed(),
 		Unrouted:   s.unrouted.changed(),
+		Inbound:    s.inboundHere(ctx),
 	}
 
 	if err := s.deps.Ready(); err != nil {

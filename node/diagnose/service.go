@@ -61,6 +61,7 @@ type Deps struct {
 	Reader   *logread.Reader
 	Filters  *routing.Workers
 	Attempts *target.Recent
+	Webhooks Webhooks // optional
 
 	Log              func() wal.Stats         // optional; without it, the node reports no resources
 	Tokens           func() []apitype.Token   // optional; access.Authorizer.Tokens
@@ -117,6 +118,7 @@ func New(deps Deps) *Service {
 	reportMethod.Handle(deps.Cluster, s.reportHere)
 	historyMethod.Handle(deps.Cluster, s.historyHere)
 	attemptsMethod.Handle(deps.Cluster, s.attemptsHere)
+	secretsMethod.Handle(deps.Cluster, s.secretsHere)
 	return s
 }
 

@@ -203,6 +203,8 @@ func (s *Service) fullStatus(ctx context.Context, pattern string, top int, consu
 	}
 	out.Rejections = rejections[:min(len(rejections), top)]
 	out.MoreRejections = len(rejections) - len(out.Rejections)
+	dropped := slices.DeleteFunc(v.droppedParameters(), func(d apitype.DroppedParameters) bool { return excludes(pattern, d.Channel) })
+	out.DroppedParameters = dropped[:min(len(dropped), top)]
 	out.Totals.Sources = len(sources)
 
 	findings := append(v.findings(nodes, emitters, sources, groups.All), backupFindings...)

@@ -66,6 +66,7 @@ type Service struct {
 	checker            intake.Checker
 	inFlight           inFlight
 	events             eventCounters
+	dropped            droppedParameters
 	secretWarnings     rate.Sometimes
 	forUnauthenticated sharedCatchUp
 }
@@ -115,8 +116,11 @@ func (s *Service) Cause(ctx context.Context, ch fsm.ChannelInfo, e event.Event) 
 	return s.checker.Cause(ctx, ch, e)
 }
 
-// ForgetDeleted frees the compiled schemas of deleted channels.
-func (s *Service) ForgetDeleted() { s.checker.Forget(s.channelExists) }
+// ForgetDeleted frees the compiled schemas and the dropped parameters of deleted channels.
+func (s *Service) ForgetDeleted() {
+	s.checker.Forget(s.channelExists)
+	s.dropped.forget(s.channelExists)
+}
 
 func (s *Service) channelExists(index uint64) bool {
 	_, ok := s.deps.Machine.ChannelByIndex(index)

@@ -91,6 +91,7 @@ func (r *Request) AcceptWebhook(ctx context.Context, ch fsm.ChannelInfo, request
 			receipt.Reply = &inbound.Reply{}
 		}
 
+		s.dropped.note(ch.Index, message.DroppedParameters(MaxDroppedParameters), request.Received)
 		events = message.Events(s.Limits(), NewID)
 		if len(events) == 0 { // an empty array
 			receipt.Receipt, err = s.confirmEmpty(ctx, ch)
@@ -182,11 +183,7 @@ func (s *Service) webhookKeys(ctx context.Context, ch fsm.ChannelInfo, refs ...s
 	var keys [][]byte
 	var unusable error
 	for _, ref := range refs {
-		var key []byte
-		text, err := s.deps.Secrets.Read(ctx, ref)
-		if err == nil {
-			key, err = signature.Key(ch.Spec.Inbound.Scheme, text)
-		}
+		key, err := s.webhookKey(ctx, ch.Spec.Inbound.Scheme, ref)
 		if err != nil {
 			unusable = errors.Join(unusable, fmt.Errorf("secret %s: %w", ref, err))
 			continue
@@ -199,4 +196,23 @@ func (s *Service) webhookKeys(ctx context.Context, ch fsm.ChannelInfo, refs ...s
 		return keys, reject(SecretUnusable, "this node cannot use a secret of the channel; its log has the reason")
 	}
 	return keys, nil
+}
+
+func (s *Service) webhookKey(ctx context.Context, scheme, ref string) ([]byte, error) {
+	text, err := s.deps.Secrets.Read(ctx, ref)
+	if err != nil {
+		return nil, err
+	}
+	return signature.Key(scheme, text)
+}
+
+// UnusableSecrets returns the references with which this node cannot verify webhooks of the scheme. It leaves out those that it
+// has no time to check.
+func (s *Service) UnusableSecrets(ctx context.Context, scheme string, refs []string) (unusable []string) {
+	for _, ref := range refs {
+		if _, err := s.webhookKey(ctx, scheme, ref); err != nil && ctx.Err() == nil {
+			unusable = append(unusable, ref)
+		}
+	}
+	return unusable
 }

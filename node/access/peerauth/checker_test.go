@@ -110,7 +110,7 @@ func TestEveryCommandAndMethodNeedsItsRole(t *testing.T) {
 		got[senders] = append(got[senders], kind.String())
 	}
 	for _, method := range []string{cluster.MethodMember, "dlq.replay", "dlq.attempts", "emitter.inspect", "cluster.log-read", "cluster.snapshot-read", "unlisted",
-		"history.offer", "history.extent",
+		"history.offer", "history.extent", "inbound.secrets",
 		"node.report", "node.hashes", "emitter.reach", "node.history", "emitter.retry", "emitter.test"} {
 		senders := l.admitted(method, nil)
 		got[senders] = append(got[senders], method)
@@ -120,7 +120,7 @@ func TestEveryCommandAndMethodNeedsItsRole(t *testing.T) {
 		"producer":              {"request"},
 		"viewer operator admin": {"node.history"},
 		"operator":              {"emitter-pause", "job-start", "job-control", "gap-decision", "job-start-with", "dlq.replay", "emitter.retry", "emitter.test"},
-		"admin":                 {"channel-put", "channel-delete", "cluster.member"},
+		"admin":                 {"channel-put", "channel-delete", "cluster.member", "inbound.secrets"},
 		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-request", "source-forget", "verdicts", "removed-nodes", "source-gap", "job-move", "cancel", "job-steps", "withdraw", "cluster.log-read", "cluster.snapshot-read", "history.offer", "history.extent", "node.report", "node.hashes", "emitter.reach"},
 		"operator admin":        {"dedup-bound", "purge", "purge-events"},
 		"admin node":            {"assign", "handover", "calendar"},

@@ -96,6 +96,7 @@ var methods = map[string]policy{
 	"node.report":        {nodes: true}, // all clients share one response
 	"node.hashes":        {nodes: true},
 	"node.history":       {roles: viewer},
+	"inbound.secrets":    {roles: admin},
 	"emitter.attempts":   {roles: viewer},
 	"emitter.inspect":    {roles: viewer, nodes: true}, // nodes keep examples of responses for the groups of dead letters
 	"job.entry":          {nodes: true},                // logread.ClusterLog; a job has no client once it has started

@@ -15,6 +15,7 @@ import (
 // Request is a webhook as it arrived.
 type Request struct {
 	Header http.Header
+	Query  string // of the URL, still encoded
 	Body   []byte // after decompression
 	// Compressed is the body as it was sent, if it was compressed. Some senders sign this form, and others Body.
 	Compressed []byte

@@ -89,9 +89,10 @@ func (m Message) Events(lim event.Limits, newID func() string) []event.Event {
 	// A provider can't be asked for smaller events. Poison would take just as much space, and would lose its content type.
 	lim.EventBytes = lim.WithDefaults().BodyBytes
 
-	headers, err := m.storedHeaders()
-	if err != nil {
-		// A handler could mistake a webhook with only some of its headers for that of another account.
+	headers, headersErr := m.storedHeaders()
+	query, queryErr := m.storedQuery()
+	if err := cmp.Or(headersErr, queryErr); err != nil {
+		// A handler could mistake a webhook with only some of its headers or parameters for that of another account.
 		whole, _ := m.whole(newID)
 
 		// The headers are unsigned, so a padded copy must not use up the id of the genuine webhook.
@@ -100,9 +101,10 @@ func (m Message) Events(lim event.Limits, newID func() string) []event.Event {
 	}
 
 	// Poison gets the headers too, because it can be replayed.
-	events := m.eventsOfBody(len(headers), lim, newID)
+	events := m.eventsOfBody(len(headers)+len(query), lim, newID)
 	for i := range events {
 		events[i].SetOwn(event.ExtensionHeaders, headers)
+		events[i].SetOwn(event.ExtensionQuery, query)
 	}
 	return events
 }
@@ -115,7 +117,8 @@ func (m Message) Content() func(*event.Event) uint64 {
 		return nil
 	}
 
-	// Two webhooks with the same body are still different events if a header gives them different types or keys.
+	// Two webhooks with the same body are still different events if a header gives them different types or keys, or if
+	// their stored parameters differ.
 	var names, labels []string
 	for _, s := range slices.Concat(in.SignatureScheme().Type, []spec.Selector{in.Type, in.Key}) {
 		if s.Header != "" {
@@ -124,7 +127,8 @@ func (m Message) Content() func(*event.Event) uint64 {
 		}
 	}
 
-	settings := strings.Join(names, " ")
+	labels = append(labels, m.keptQuery())
+	settings := strings.Join(names, " ") + "?" + strings.Join(in.Query, "&")
 	return func(e *event.Event) uint64 { return event.SentContent(event.DataHashOf(e), settings, labels...) }
 }
 
