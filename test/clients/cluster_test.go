@@ -101,7 +101,9 @@ func TestEachRejectionOfARealNodeFailsOneEvent(t *testing.T) {
 		require.True(t, d.expect(d.enqueue(again), committed).Duplicate)
 		var got []string
 		for _, e := range c.read(language) {
-			got = append(got, e.ID)
+			if !strings.HasPrefix(e.ID, "0-0~") { // the conflict is kept as poison if it has shared its request
+				got = append(got, e.ID)
+			}
 		}
 		require.Equal(t, want, got, language)
 

@@ -184,7 +184,7 @@ func TestBadUTF8IsRejectedWithItsPosition(t *testing.T) {
 	}
 }
 
-// The first wins, the later ones are duplicates (a conflict where the content differs), and nothing halts.
+// The first wins, a later one is a duplicate, or is kept as poison if its content differs, and nothing halts.
 func TestDuplicateIDsInOneBatch(t *testing.T) {
 	t.Parallel()
 	g := startGroup(t, options{})
@@ -199,8 +199,9 @@ func TestDuplicateIDsInOneBatch(t *testing.T) {
 	require.NoError(t, err)
 	r, err := c.Send(ctx, "keys", body, batchType, client.SendOptions{Detail: true})
 	require.NoError(t, err)
-	require.Equal(t, 3, r.Accepted)
-	require.Equal(t, 2, r.Duplicates)
+	require.Equal(t, 4, r.Accepted)
+	require.Equal(t, 1, r.Duplicates)
+	kept := r.Conflicting[0].KeptAs
 	require.Equal(t, r.Events[0].Position, *r.Events[2].DuplicateOf)
 	require.False(t, r.Events[2].Conflict)
 	require.Equal(t, r.Events[1].Position, *r.Events[4].DuplicateOf)
@@ -231,7 +232,7 @@ func TestDuplicateIDsInOneBatch(t *testing.T) {
 	for _, s := range got {
 		stored = append(stored, s.id)
 	}
-	require.ElementsMatch(t, []string{"K1", "K2", "K3", "K4", "K5"}, stored)
+	require.ElementsMatch(t, []string{"K1", "K2", "K3", kept, "K4", "K5"}, stored)
 	_, err = c.Send(ctx, "keys", batch("next", 0, 3), batchType, client.SendOptions{})
 	require.NoError(t, err)
 }
