@@ -19,7 +19,7 @@ const periodParts = 64
 // period is a span of time with changes.
 type period struct {
 	from, to int64  // the stamps of its first and last change
-	last     uint64 // the entry of its last change
+	last     uint64 // the entry of its last change, or of a later copy of its payloads
 }
 
 var rowChanges = rowKey(tableChanges, 0)
@@ -27,7 +27,7 @@ var rowChanges = rowKey(tableChanges, 0)
 // noteChange records that the current entry has a change.
 func (s *state) noteChange() {
 	n := len(s.changes)
-	if n > 0 && s.changes[n-1].last == s.entry.index {
+	if n > 0 && s.changes[n-1].last == s.entry.index && s.changes[n-1].to == s.stamp {
 		return
 	}
 
@@ -40,6 +40,15 @@ func (s *state) noteChange() {
 
 	s.mergePeriods()
 	s.changes = append(s.changes, period{from: s.stamp, to: s.stamp, last: s.entry.index})
+}
+
+// noteCopySince records that the current entry has copies of events from the stamp oldest on. They may have been unneeded ever
+// since, so a copy doesn't postpone their erasure.
+func (s *state) noteCopySince(oldest int64) {
+	for i := len(s.changes) - 1; i >= 0 && s.changes[i].to >= oldest; i-- {
+		s.changes[i].last = s.entry.index
+	}
+	s.markDirty(rowChanges)
 }
 
 func (s *state) mergePeriods() {

@@ -33,6 +33,7 @@ type channel struct {
 	restore  Restore
 
 	formerDefaults FormerDefaults
+	preserved      []preservedRun
 
 	// entry is the entry being applied, and entryPoint locates its first event for this channel. Both are
 	// scratch values outside the replicated state.

@@ -41,6 +41,7 @@ var commands = [command.LastKind + 1]commandDef{
 	command.KindJobStartWith:   {rule: apply((*state).startJobWith), needs: feature{level: secondLevel, name: "replay jobs for parked events, for poison without force, or for one order key"}},
 	command.KindWithdraw:       {rule: apply((*state).withdraw), heavy: true, routine: true, needs: feature{level: secondLevel, name: "lasting cancellations"}},
 	command.KindPurgeEvents:    {rule: apply((*state).purgeEvents), needs: feature{level: secondLevel, name: "purges by key or id"}},
+	command.KindPreserve:       {rule: apply((*state).preserve), routine: true, erases: true, needs: feature{level: secondLevel, name: "preserved history"}},
 }
 
 // commandDef says how the state machine treats one kind of command.

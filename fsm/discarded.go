@@ -128,7 +128,7 @@ func (s *state) forgetDiscards() {
 	for _, c := range s.order {
 		for _, e := range c.emitters {
 			if len(e.discards.marked)+len(e.discards.cancelled.all) > 0 {
-				s.forgetDiscardsOf(e, c.seqBelow(s.horizon))
+				s.forgetDiscardsOf(e, c.seqBelow(c.readableFrom(s.horizon)))
 			}
 		}
 	}

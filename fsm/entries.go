@@ -78,14 +78,14 @@ func (p *points) stretch(begun func(*point) bool) (first uint64, _ entryDeltas, 
 }
 
 // EntryFrom returns the first entry at or after index that a reader of the channel must read. If there is none, that is
-// the entry after the applied one. The state knows nothing about entries below the horizon or above the applied index,
-// or about a deleted channel, so it returns index itself for those.
+// the entry after the applied one. The state knows nothing about entries below the channel's horizon or above the applied
+// index, or about a deleted channel, so it returns index itself for those.
 func (m *Machine) EntryFrom(channelIndex, index uint64) uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 
 	c := m.mu.channels[channelIndex]
-	if c == nil || index < m.mu.horizon || index > m.mu.index {
+	if c == nil || index > m.mu.index || (index < m.mu.horizon && index < c.horizon(m.mu.horizon)) {
 		return index
 	}
 

@@ -79,7 +79,7 @@ func TestAReaderFindsEveryEntryAboveTheHorizonWhileRowsOfPointsAreDropped(t *tes
 	require.Len(t, r.m.mu.channels[c.ChannelIndex].points.chunks, 1)
 
 	// The state knows nothing outside its range, so a reader must not skip anything there.
-	for _, index := range []uint64{entries[4] + 1, r.m.Horizon() - 1, r.index + 5} {
+	for _, index := range []uint64{entries[4] + 1, entries[3*(pointsPerRow+1)-1], r.index + 5} {
 		require.Equal(t, index, r.m.EntryFrom(c.ChannelIndex, index))
 	}
 }

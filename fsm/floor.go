@@ -14,7 +14,8 @@ import "penstock/fsm/command"
 // of each carried run (carried.go). Without any of them, the floor is the index after the applied one.
 //
 // The horizon follows the floor once per second of cluster time, as far as retention.keep and replay jobs allow. A Yield
-// command can raise the horizon further, but never above the floor.
+// command can raise the horizon further, but never above the floor. A channel's history outlasts that if it was
+// preserved (preserved.go).
 //
 // Invariant: horizon <= floor, and neither ever decreases. This package deletes no log itself. Package
 // node/storage/retention does that, and also has to keep what Raft still needs.
@@ -64,7 +65,7 @@ func (s *state) yield(y command.Yield) command.PlainResult {
 	return command.PlainResult{Status: command.OK}
 }
 
-// raiseHorizon forgets everything below h. The horizon never decreases, even if keep is extended later.
+// raiseHorizon forgets everything below h, apart from preserved history. The horizon never decreases, even if keep is extended later.
 func (s *state) raiseHorizon(h uint64) {
 	if h <= s.horizon {
 		return
@@ -74,7 +75,8 @@ func (s *state) raiseHorizon(h uint64) {
 	s.markDirty(rowClock)
 
 	for _, c := range s.order {
-		for _, row := range c.points.prune(h) {
+		s.dropPreserved(c)
+		for _, row := range c.points.prune(c.readableFrom(h)) {
 			s.markDirty(row)
 		}
 	}
@@ -140,6 +142,3 @@ func (m *Machine) Passed(node string) uint64 {
 	}
 	return passed
 }
-
-// HorizonOf returns the index from which on every event of a channel may be read. It is at or below Horizon.
-func (m *Machine) HorizonOf(channelIndex uint64) uint64 { return m.Horizon() }

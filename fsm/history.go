@@ -22,8 +22,8 @@ func (m *Machine) HistoryIn(first, last uint64, now int64) HistorySpan {
 
 	var span HistorySpan
 	for _, c := range m.mu.order {
-		firstKept := max(first, m.mu.horizon, c.kept(m.mu.keepCutoff(c, now)))
-		oldest, newest, ok := c.stampsIn(firstKept, last)
+		from := min(max(first, m.mu.horizon), c.firstPreservedIn(first, last))
+		oldest, newest, ok := c.stampsIn(max(from, c.kept(m.mu.keepCutoff(c, now))), last)
 		if !ok {
 			continue
 		}
@@ -36,6 +36,16 @@ func (m *Machine) HistoryIn(first, last uint64, now int64) HistorySpan {
 	return span
 }
 
+// firstPreservedIn returns the start of the channel's first run that is located in the entries first to last, or noIndex.
+func (c *channel) firstPreservedIn(first, last uint64) uint64 {
+	for _, run := range c.preserved {
+		if first <= run.location && run.location <= last {
+			return run.from
+		}
+	}
+	return noIndex
+}
+
 // KeepsEventsBelow reports whether raising the horizon to index would take an event that is within its channel's retention.keep
 // at the stamp now, and was accepted after the stamp since. It never reports that wrongly. If index divides a stretch, though, only
 // the stretch's first event counts, which is up to a minute older than the others.
@@ -45,7 +55,8 @@ func (m *Machine) KeepsEventsBelow(index uint64, since, now int64) bool {
 
 	return slices.ContainsFunc(m.mu.order, func(c *channel) bool {
 		entry, stamp, ok := c.lastEventBelow(index)
-		return ok && entry >= m.mu.horizon && stamp > max(since, m.mu.keepCutoff(c, now))
+		taken := entry >= m.mu.horizon || c.firstPreservedIn(0, index-1) != noIndex
+		return ok && taken && stamp > max(since, m.mu.keepCutoff(c, now))
 	})
 }
 

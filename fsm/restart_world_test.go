@@ -64,7 +64,7 @@ func (w *world) runWithEveryCommand(rounds int) {
 		w.runSteps(4)
 		for range 3 {
 			if emitters := w.m.Emitters(); len(emitters) > 0 {
-				step := oneOf(w, w.changeQueues, w.purge, w.cancel, w.moveTask, w.moveTask, w.lease, w.lease, w.restore, w.setCalendar, w.mixed)
+				step := oneOf(w, w.changeQueues, w.purge, w.cancel, w.moveTask, w.moveTask, w.lease, w.lease, w.restore, w.setCalendar, w.mixed, w.preserve)
 				step(oneOf(w, emitters...))
 			}
 		}

@@ -49,6 +49,7 @@ const (
 	tableCancelled        table = 35
 	tableLostDiscards     table = 36
 	tableFormerDefaults   table = 37
+	tablePreserved        table = 38
 
 	tableEnd table = iota + 1 // one more than the lines above
 )
@@ -94,6 +95,7 @@ var tables = [tableEnd]tableDef{
 	tableCancelled:        perEmitter("cancelled", appendCancelled, readCancelled, markCancelledDirty),
 	tableLostDiscards:     perEmitter("lost-discards", appendLostDiscards, readLostDiscards, markEmitterRowDirty),
 	tableFormerDefaults:   perChannel("former-defaults", appendFormerDefaults, readFormerDefaults, markChannelRowDirty),
+	tablePreserved:        perChannel("preserved", appendPreserved, readPreserved, markPreservedDirty),
 }
 
 // tableDef connects a table to the state. Build it with global, perChannel or perEmitter.

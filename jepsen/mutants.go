@@ -67,7 +67,7 @@ func hunted() []mutant.Name {
 		"expiry-forgotten", "expiry-ignores-delay", "base-sent-as-entry", "snapshot-rows-unchecked", "outcomes-cut",
 		"history-not-copied", "new-voter-rejected", "later-term-starves", "stored-type-judged", "range-ends-at-pending",
 		"outdated-runner-fed", "outdated-runner-replays", "discards-forgotten", "steps-in-order",
-		"no-park-from", "poison-overtaken", "conflict-dropped", "barrier-ignored",
+		"no-park-from", "poison-overtaken", "conflict-dropped", "barrier-ignored", "history-not-preserved",
 	}
 	return slices.DeleteFunc(mutant.All(), func(name mutant.Name) bool { return slices.Contains(simulatorOnly, name) })
 }

@@ -44,6 +44,7 @@ const (
 	KindJobStartWith   Kind = 35
 	KindWithdraw       Kind = 36
 	KindPurgeEvents    Kind = 37
+	KindPreserve       Kind = 38
 
 	LastKind Kind = iota // the number of lines above
 )
@@ -90,6 +91,7 @@ var kinds = [LastKind + 1]struct {
 	KindJobStartWith:   {"job-start-with", decodeJobStartWith},
 	KindWithdraw:       {"withdraw", decodeWithdraw},
 	KindPurgeEvents:    {"purge-events", decodePurgeEvents},
+	KindPreserve:       {"preserve", decodePreserve},
 }
 
 // String returns the name used in docs/internals/format/command.md.

@@ -65,7 +65,11 @@ func (p plan) specs() map[string]string {
 			specs[changesName] = string(changesChannel(s).spec(p))
 		}
 	}
-	if p.overtakes() || p.cutsLog() {
+	if p.hasStep(quietName) {
+		quiet := channel{Name: quietName, Semantics: "at-least-once", Order: "none"}
+		specs[quietName] = string(quiet.spec(p))
+	}
+	if p.overtakes() || p.cutsLog() || p.hasStep(quietName) {
 		bulk := channel{Name: bulkChannel, Semantics: "at-least-once", Order: "none"}
 		specs[bulkChannel] = string(bulk.spec(plan{Keep: false}))
 	}

@@ -156,6 +156,7 @@ func drawPlan(seed uint64) plan {
 	p.drawChanges()
 	p.drawIncident()
 	p.drawSuccession()
+	p.drawQuiet()
 	p.Limits = limit.Draw(d.Rand)
 	return p
 }

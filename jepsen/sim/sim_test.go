@@ -165,6 +165,13 @@ func TestAnIncidentIsHandledByItsGroups(t *testing.T) {
 	require.Subset(t, passes(t, p).Steps, map[string]int{incidentName: 1})
 }
 
+func TestAQuietChannelOutlastsAFlood(t *testing.T) {
+	p := small(step{Kind: quietName, Target: quietName, Seed: 1})
+	p.Nodes, p.Tight = 1, true
+
+	require.Subset(t, passes(t, p).Steps, map[string]int{quietName: 1})
+}
+
 func TestNewKeysAndANewEmitterWaitForTheBacklog(t *testing.T) {
 	p := small(step{Kind: successionName, Target: successionName, Seed: 1})
 	p.Nodes = 1

@@ -31,7 +31,7 @@ type kind struct {
 }
 
 func allKinds() []kind {
-	return slices.Concat(machineFaults, []kind{clockFault, overtakeFault, cutLogFault, checkpointFault, changesKind, incidentKind, successionKind, unpinKind, beginParkingKind}, memberFaults, degradations, interruptions, destinationFaults, operatorActions, recoveries)
+	return slices.Concat(machineFaults, []kind{clockFault, overtakeFault, cutLogFault, checkpointFault, changesKind, incidentKind, successionKind, quietKind, unpinKind, beginParkingKind}, memberFaults, degradations, interruptions, destinationFaults, operatorActions, recoveries)
 }
 
 func kindOf(name string) kind {

@@ -78,7 +78,7 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 		return
 	}
 
-	first, err := a.deps.Reader.First()
+	first, err := a.deps.Reader.FirstOf(ch.Index)
 	if err != nil {
 		newProblem(http.StatusInternalServerError, apitype.KindInternal, "log not readable", err.Error()).write(w)
 		return
@@ -102,7 +102,7 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 
 	// The only member with some entries may have gone down while the request waited, and the page then skipped them too. If it
 	// went down only after the scan, the response names too much as missing, which is the safer mistake.
-	if firstNow, err := a.deps.Reader.First(); err == nil {
+	if firstNow, err := a.deps.Reader.FirstOf(ch.Index); err == nil {
 		first = max(first, firstNow)
 	}
 	if !q.exact && next.Index < max(first, a.deps.Reader.KeptFrom(ch.Index)) {
@@ -133,7 +133,7 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 // noteMissing tells the client if its page has skipped events of the channel that retention still keeps.
 func (a tailAPI) noteMissing(h http.Header, channelIndex, from, first uint64) {
 	m := a.deps.Machine
-	from = max(from, m.Horizon(), 1)
+	from = max(from, m.HorizonOf(channelIndex), 1)
 	if from < first && m.SeqFrom(channelIndex, from) < m.SeqFrom(channelIndex, first) {
 		h.Set("Penstock-Missing", fmt.Sprintf("%d-%d", from, first-1))
 	}
@@ -327,7 +327,7 @@ func (a tailAPI) waitMore(ctx context.Context, slot *pageSlot, changed <-chan st
 
 // collect scans the applied log once. An empty page does not mean that the log has ended.
 func (a tailAPI) collect(ctx context.Context, channelIndex uint64, from event.Position, q tailQuery) ([]byte, event.Position, error) {
-	first, err := a.deps.Reader.First()
+	first, err := a.deps.Reader.FirstOf(channelIndex)
 	if err != nil {
 		return nil, from, err
 	}
@@ -337,7 +337,7 @@ func (a tailAPI) collect(ctx context.Context, channelIndex uint64, from event.Po
 	applied, _ := a.deps.Machine.Applied()
 	to := applied
 	limit := q.limit
-	if begin := max(from.Index, first); applied > begin {
+	if begin := a.deps.Machine.EntryFrom(channelIndex, max(from.Index, first)); applied > begin {
 		to = min(applied, begin+maxTailEntries)
 	}
 

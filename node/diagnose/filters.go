@@ -225,8 +225,8 @@ func (s *Service) findMismatch(ctx context.Context, c *spec.Channel, e *fsm.Emit
 
 	m.since, _ = s.timeOf(ctx, e, m.gap.after()+1)
 
-	// If First fails, the replay still begins at the oldest event.
-	m.fromIndex, _ = s.deps.Reader.First()
+	// If FirstOf fails, the replay still begins at the oldest event.
+	m.fromIndex, _ = s.deps.Reader.FirstOf(e.ChannelIndex)
 	if first, ok := s.eventAt(ctx, e, m.gap.lastMatch+1); ok {
 		m.fromIndex = first.Position().Index
 	}

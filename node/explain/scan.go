@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/google/uuid"
@@ -57,7 +58,7 @@ func (s *Service) scanFor(ctx context.Context, w wanted) (*scan, error) {
 	}
 
 	sc := &scan{Service: s, wanted: w, first: first, end: time.Now().Add(scanTime)}
-	for _, part := range []func(context.Context) error{sc.nearTimeOfID, sc.backwards, sc.carried} {
+	for _, part := range []func(context.Context) error{sc.nearTimeOfID, sc.backwards, sc.preserved, sc.carried} {
 		if sc.progress != scanning {
 			break
 		}
@@ -160,6 +161,48 @@ func (s *scan) backwards(ctx context.Context) error {
 	return nil
 }
 
+// preserved goes on below the start of the log, where only some channels have history.
+func (s *scan) preserved(ctx context.Context) error {
+	type cursor struct{ channelIndex, index uint64 }
+	var cursors []cursor
+	push := func(channelIndex, highest uint64) {
+		index := s.machine.EntryUpTo(channelIndex, highest, s.until)
+		if index == 0 || index < s.machine.HorizonOf(channelIndex) {
+			return
+		}
+		at := sort.Search(len(cursors), func(i int) bool { return cursors[i].index > index })
+		cursors = slices.Insert(cursors, at, cursor{channelIndex, index})
+	}
+
+	for _, c := range s.machine.Channels() {
+		if s.inChannel(c.Index) {
+			push(c.Index, s.first-1)
+		}
+	}
+
+	for len(cursors) > 0 && s.progress == scanning {
+		newest := cursors[len(cursors)-1]
+		cursors = cursors[:len(cursors)-1]
+
+		e, err := s.reader.StepOf(ctx, newest.channelIndex, newest.index)
+		if errors.As(err, new(*logread.GoneError)) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		if err := s.examine(ctx, e); err != nil {
+			return err
+		}
+
+		push(newest.channelIndex, newest.index-1)
+		if entryIsDone := len(cursors) == 0 || cursors[len(cursors)-1].index < newest.index; entryIsDone {
+			s.reach(e.Stamp)
+		}
+	}
+	return nil
+}
+
 // reach notes that the scan has come down to a stamp, and ends it if its time is up.
 func (s *scan) reach(stamp int64) {
 	if stamp == 0 || stamp >= s.until {
@@ -255,7 +298,7 @@ func (s *scan) carried(ctx context.Context) error {
 }
 
 func (s *scan) carriedOf(ctx context.Context, channelIndex uint64) error {
-	first, err := s.reader.First()
+	first, err := s.reader.FirstOf(channelIndex)
 	if err != nil {
 		return err
 	}

@@ -151,7 +151,7 @@ func (s *Service) scan(ctx context.Context, p *page, in logread.Range, at event.
 // noteRange says where the search ends, and how far it has come. It runs after the scan, because the log may be cut
 // during one.
 func (s *Service) noteRange(out *apitype.SearchResult, in logread.Range, since int64) (err error) {
-	if out.FirstIndex, err = s.reader.First(); err != nil {
+	if out.FirstIndex, err = s.reader.FirstOf(in.ChannelIndex); err != nil {
 		return err
 	}
 

@@ -78,6 +78,7 @@ var commands = map[command.Kind]policy{
 	command.KindWithdraw:    {nodes: true},
 	command.KindVerdicts:    {nodes: true},
 	command.KindCarry:       {nodes: true},
+	command.KindPreserve:    {nodes: true},
 	command.KindYield:       {nodes: true},
 	command.KindFeature:     {nodes: true},
 

@@ -44,7 +44,7 @@ headers:
   Penstock-Node: {description: The id of the node that responds., schema: {type: string}}
   Penstock-Leader: {description: "The id of the leader, if the node knows it.", schema: {type: string}}
   Penstock-Next: {description: The value of from for the next page., required: true, schema: {type: string}}
-  Penstock-First: {description: The first readable log index., required: true, schema: {type: integer, format: int64}}
+  Penstock-First: {description: The log index from which on all events of the channel are readable., required: true, schema: {type: integer, format: int64}}
   Penstock-Applied: {description: The last log index that the node has applied., required: true, schema: {type: integer, format: int64}}
   Penstock-Missing: {description: "FIRST-LAST: skipped log indexes, which only a node that is down has.", schema: {type: string}}
 

@@ -141,7 +141,7 @@ func (c *discardedCopies) lastCopyOf(it item) uint64 {
 // readAfter reads the discarded events after a sequence number that it hasn't read yet.
 func (c *discardedCopies) readAfter(ctx context.Context, after uint64) error {
 	machine := c.service.deps.Machine
-	oldest := machine.SeqFrom(c.ref.ChannelIndex, machine.Horizon())
+	oldest := machine.SeqFrom(c.ref.ChannelIndex, machine.HorizonOf(c.ref.ChannelIndex))
 	maps.DeleteFunc(c.read, func(_ uint64, b *fsm.DiscardBlock) bool { return b.Last() < min(oldest, after) })
 
 	for _, marked := range machine.DiscardBlocks(c.ref, after+1) {
@@ -185,7 +185,7 @@ func (c *discardedCopies) readRun(ctx context.Context, first uint64, marked, rea
 	}
 
 	err = cmp.Or(failed, err, errors.New("the log ends before it"))
-	resume := machine.SeqFrom(c.ref.ChannelIndex, c.service.readableFrom(err))
+	resume := machine.SeqFrom(c.ref.ChannelIndex, c.service.readableFrom(c.ref.ChannelIndex, err))
 	if resume <= first {
 		return fmt.Errorf("read sequence number %d: %w", first, err)
 	}

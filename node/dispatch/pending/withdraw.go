@@ -57,7 +57,7 @@ func (s *Service) commandFor(ctx context.Context, cancel command.Cancel, candida
 // longer has this one, which then goes for the earlier one too.
 func (s *Service) originalOf(ctx context.Context, channelIndex, seq uint64, hint *logread.Cursor) (original uint64, _ error) {
 	machine := s.deps.Machine
-	if seq < machine.SeqFrom(channelIndex, machine.Horizon()) {
+	if seq < machine.SeqFrom(channelIndex, machine.HorizonOf(channelIndex)) {
 		return 0, nil
 	}
 

@@ -30,7 +30,7 @@ func (r *Reader) storedBefore(ctx context.Context, in Range, p event.Position) (
 
 	// Look up the entry before the first index, because the state forgets the entries that the horizon passes in between.
 	index := r.state.EntryUpTo(in.ChannelIndex, highest, in.Until)
-	first, err := r.First()
+	first, err := r.FirstOf(in.ChannelIndex)
 	if err != nil {
 		return nil, p, err
 	}
@@ -41,7 +41,7 @@ func (r *Reader) storedBefore(ctx context.Context, in Range, p event.Position) (
 		return nil, event.Position{Index: lowest}, nil
 	}
 
-	e, err := r.Step(ctx, index)
+	e, err := r.StepOf(ctx, in.ChannelIndex, index)
 	if errors.As(err, new(*GoneError)) { // the log was cut meanwhile
 		return r.carriedBefore(ctx, in.ChannelIndex, p)
 	}

@@ -34,6 +34,8 @@ type Entry struct {
 
 	// carries holds events copied from older entries. The state machine knows which copies are current.
 	carries []*carry
+	// preserved holds older entries, as far as they have the history of one channel.
+	preserved map[preservedKey]*Entry
 	// again is set unless the entry was the newest that had been read. See turn.go.
 	again bool
 	// large is set if the entry takes so much of the cache that readers could evict it from each other.

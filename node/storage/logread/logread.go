@@ -1,7 +1,7 @@
 // Package logread reads committed events from this node's log, for tail, search, explain and the emitters.
 //
 // It returns exactly the events that the state machine accepted, each once and at its original position, even
-// if it was carried since (docs/internals/design/retention.md#carrying). A scan reads only the entries that hold events of its
+// if it was carried or preserved since (docs/internals/design/retention.md#carrying). A scan reads only the entries that hold events of its
 // channel, and never beyond the applied index. The package keeps a size-limited cache of decoded entries, writes
 // nothing, and does no authorization.
 package logread
@@ -33,6 +33,9 @@ type Log interface {
 type State interface {
 	Applied() (index, term uint64)
 	Horizon() uint64
+	// HorizonOf and LocateEntry find the history of a channel that was preserved below the horizon.
+	HorizonOf(channelIndex uint64) uint64
+	LocateEntry(channelIndex, index uint64) (location uint64, ok bool)
 	Rejects(index uint64) (fsm.EntryRejects, bool)
 	// Point returns the greatest known point of the log at or below a sequence number of the channel.
 	Point(channelIndex, seq uint64) (fsm.Point, bool)
@@ -207,10 +210,14 @@ func (r *Reader) decode(raw *raft.Log) (*Entry, error) {
 		if err != nil {
 			return nil, fmt.Errorf("command %d: %w", i, err)
 		}
-		if kind == command.KindCarry {
-			if err := e.addCarry(c, raw, r.cache); err != nil {
-				return nil, fmt.Errorf("command %d: %w", i, err)
-			}
+		switch kind {
+		case command.KindCarry:
+			err = e.addCarry(c, raw, r.cache)
+		case command.KindPreserve:
+			err = e.addPreserved(c, raw, r.cache)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("command %d: %w", i, err)
 		}
 
 		body, ok := command.RequestBody(kind, body)

@@ -125,8 +125,8 @@ func (r *Reader) KeptFrom(channelIndex uint64) uint64 {
 }
 
 func (r *Reader) expired(it Item) *GoneError {
-	index := it.Position().Index
-	return &GoneError{Index: index, First: max(index+1, r.KeptFrom(it.Request.Header().ChannelIndex), r.state.Horizon())}
+	index, channelIndex := it.Position().Index, it.Request.Header().ChannelIndex
+	return &GoneError{Index: index, First: max(index+1, r.KeptFrom(channelIndex), r.state.HorizonOf(channelIndex))}
 }
 
 // At reads the channel's event at a position, even if it was carried. It returns a GoneError if it was deleted, and
@@ -149,7 +149,7 @@ func (r *Reader) At(channelIndex uint64, p event.Position) (Item, error) {
 
 // Scan calls fn for the channel's accepted events from a position through log index to, until fn returns
 // false or ctx ends. It returns the position to continue from, which is never below from. It skips lost
-// entries. An expired event yields a GoneError. So does a position below the horizon, even if its event was carried: the
+// entries. An expired event yields a GoneError. So does a position below the channel's horizon, even if its event was carried: the
 // events after it may be deleted.
 func (r *Reader) Scan(ctx context.Context, channelIndex uint64, from event.Position, to uint64, fn func(Item) bool) (event.Position, error) {
 	visit := retainedOnly{retainer: retainer{Reader: r}, ctx: ctx, fn: fn, exact: true}

@@ -42,7 +42,7 @@ func (r *Reader) scanEntries(ctx context.Context, s scan) (event.Position, error
 			here = s.from
 		}
 
-		e, err := r.Step(ctx, index)
+		e, err := r.StepOf(ctx, s.channelIndex, index)
 		if err != nil {
 			return here, err
 		}

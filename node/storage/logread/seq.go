@@ -24,7 +24,7 @@ func (r *Reader) SeqAt(ctx context.Context, channelIndex uint64, p event.Positio
 
 	seq := stretch.LastSeq
 	for index := p.Index; index <= stretch.To; index = r.state.EntryFrom(channelIndex, index+1) {
-		e, err := r.Step(ctx, index)
+		e, err := r.StepOf(ctx, channelIndex, index)
 		if err != nil {
 			return 0, err
 		}

@@ -71,7 +71,7 @@ func (k *LogKeeper) carryRanges(ctx context.Context, list []fsm.Needed) (moved u
 	return g.moved.Load(), err
 }
 
-// proposals runs small carry commands at the same time, so that they share log entries. A filter leaves many short
+// proposals runs small commands at the same time, so that they share log entries. A filter leaves many short
 // ranges, and each would otherwise take an fsync and a block of the log.
 type proposals struct {
 	keeper  *LogKeeper
@@ -80,19 +80,26 @@ type proposals struct {
 	moved   atomic.Uint64
 }
 
-// add starts a command with events of the given size. It waits once carryBytes are under way.
-func (g *proposals) add(ctx context.Context, c command.Carry, bytes int) error {
-	g.running.Go(func() error {
-		if status, err := g.keeper.propose(ctx, c); err != nil || status != command.OK {
-			return err
-		}
+// addCarry is add for a carry command.
+func (g *proposals) addCarry(ctx context.Context, c command.Carry, bytes int) error {
+	return g.add(ctx, c, bytes, func() {
 		n := command.CountSpans(c.Spans)
 		g.moved.Add(n)
 		if m := g.keeper.metrics; m != nil {
 			m.carried.Add(float64(n))
 			m.carriedBytes.Add(float64(bytes))
 		}
-		return nil
+	})
+}
+
+// add starts a command with events of the given size, and calls accepted if it takes effect. It waits once carryBytes are under way.
+func (g *proposals) add(ctx context.Context, c command.Command, bytes int, accepted func()) error {
+	g.running.Go(func() error {
+		status, err := g.keeper.propose(ctx, c)
+		if err == nil && status == command.OK {
+			accepted()
+		}
+		return err
 	})
 
 	g.bytes += bytes
@@ -178,7 +185,7 @@ func (p *piece) flush() error {
 		return nil
 	}
 
-	err := p.group.add(p.ctx, command.Carry{
+	err := p.group.addCarry(p.ctx, command.Carry{
 		ChannelIndex: p.next.ChannelIndex,
 		First:        p.next.First,
 		Old:          p.next.Location,

@@ -82,8 +82,12 @@ func (k *LogKeeper) underWay(s wal.Stats, floor uint64) int64 {
 	return s.RetainedBytes - k.Log.SizeFrom(max(floor, 1)-1) // the log keeps the entry before it
 }
 
-// endStep gives up the log behind a step at once, whatever retention.keep says.
+// endStep gives up the log behind a step at once, apart from each channel's fair share of history.
 func (k *LogKeeper) endStep(ctx context.Context) error {
+	if err := k.preserveAll(ctx, k.pass); err != nil {
+		return err
+	}
+
 	_, err := k.propose(ctx, command.Yield{Index: k.pass})
 	k.pass = 0
 	k.steppedAt = time.Now()

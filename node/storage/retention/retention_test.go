@@ -59,6 +59,7 @@ func keeperOn(b *testbed.Bed) (*LogKeeper, *bedCluster, *bedLog) {
 	return &LogKeeper{
 		Machine:      b.Machine,
 		Reader:       logread.New(b.Log, b.Machine, 1<<20),
+		History:      logread.New(b.Log, b.Machine, 1<<20),
 		Cluster:      c,
 		Log:          l,
 		SegmentBytes: 4 << 10,
