@@ -46,7 +46,7 @@ func merge(old, next apitype.SourceOffset) apitype.SourceOffset {
 
 func (c *cluster) Offset(_ context.Context, _, _, partition string) (apitype.SourceOffset, bool, error) {
 	if strings.HasSuffix(partition, ".fingerprint") {
-		return c.head, c.head.Position != 0, nil
+		return c.head, c.head != (apitype.SourceOffset{}), nil
 	}
 	if c.offset == nil {
 		return apitype.SourceOffset{}, false, nil

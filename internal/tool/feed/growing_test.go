@@ -2,6 +2,7 @@ package feed
 
 import (
 	"bytes"
+	"hash/crc32"
 	"io"
 	"strings"
 	"testing"
@@ -69,6 +70,33 @@ func TestALaterRunStoresAMissingFingerprint(t *testing.T) {
 
 		require.ErrorIs(t, send(cfg, "21\n22\n23\n"), errOtherInput)
 		require.Equal(t, []string{"11", "12"}, c.accepted)
+	})
+}
+
+func TestAChangeAnywhereBeforeTheOffsetIsNoticed(t *testing.T) {
+	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
+		cfg, start := Config{Source: "s"}, strings.Repeat("1000\n", 100_000)
+		require.NoError(t, send(cfg, start+"2000\n4000\n"))
+
+		require.ErrorIs(t, send(cfg, start+"2000\n3000\n4000\n"), errOtherInput, "a new row")
+		require.ErrorIs(t, send(cfg, start+"2000\n4001\n"), errOtherInput, "a changed row")
+
+		require.NoError(t, send(cfg, start+"2000\n4000\n5000\n"))
+		require.Equal(t, []string{"2000", "4000", "5000"}, c.accepted[100_000:])
+	})
+}
+
+func TestARunResumesFromTheOffsetsOfTheFirstRelease(t *testing.T) {
+	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
+		cfg, sent := Config{Source: "s"}, strings.Repeat("1000\n", 1000)
+		c.offset = &apitype.SourceOffset{Position: uint64(len(sent)), Record: 1000}
+		c.head = apitype.SourceOffset{Position: 4096<<32 | uint64(crc32.ChecksumIEEE([]byte(sent[:4096])))}
+
+		require.ErrorIs(t, send(cfg, "2"+sent[1:]), errOtherInput)
+		require.NoError(t, send(cfg, sent+"2000\n"))
+		require.Equal(t, []string{"2000"}, c.accepted)
+
+		require.ErrorIs(t, send(cfg, sent+"3000\n"), errOtherInput, "from then on, everything is checked")
 	})
 }
 

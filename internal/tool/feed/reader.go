@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 
 	"penstock/client/apitype"
 )
@@ -50,6 +49,8 @@ type reader struct {
 	pos   uint64
 	line  uint64
 	head  fingerprint // of the input up to pos
+
+	lastPassed byte // the last byte that skip has read
 
 	growing    bool   // the input may still be written, so a last line without newline is left for the next run
 	unfinished uint64 // the number of that line, or 0
@@ -114,7 +115,7 @@ func (r *reader) readLine() ([]byte, error) {
 
 		r.line++
 		r.pos += uint64(len(line))
-		r.head = r.head.extend(line)
+		r.head.extend(line)
 		return line, nil
 	}
 }
@@ -137,31 +138,32 @@ func (r *reader) whole() (record, error) {
 	}
 
 	r.pos, r.line = uint64(len(b)), 1
-	return record{data: b, kind: whole, line: 1, end: r.offset(), head: r.head.extend(b)}, nil
+	r.head.extend(b)
+	return record{data: b, kind: whole, line: 1, end: r.offset(), head: r.head}, nil
 }
 
 // skip advances to the offset of an earlier run. To detect a replaced input, it checks the fingerprint, the length,
 // and that a line ends at the offset.
-func (r *reader) skip(src io.Reader, at apitype.SourceOffset, want fingerprint) error {
+func (r *reader) skip(at apitype.SourceOffset, want fingerprint) error {
 	if at.Position == 0 {
 		return nil
 	}
 
-	head, err := r.r.Peek(int(min(at.Position, fingerprintBytes)))
-	if err != nil && err != io.EOF {
+	// The fingerprint is behind the offset if the last run ended between their commits.
+	if want.size <= at.Position {
+		if err := r.passTo(want.size); err != nil {
+			return err
+		}
+		if r.head.offset() != want.offset() {
+			return errOtherInput
+		}
+	}
+	if err := r.passTo(at.Position); err != nil {
 		return err
 	}
-	if !want.matches(head) {
-		return errOtherInput
-	}
-	r.head = r.head.extend(head)
 
-	last, err := r.readByteBefore(src, at.Position)
-	if err != nil {
-		return err
-	}
-	r.pos, r.line = at.Position, at.Record
-	if !r.lines || last == '\n' {
+	r.line = at.Record
+	if !r.lines || r.lastPassed == '\n' {
 		return nil
 	}
 
@@ -178,45 +180,23 @@ func (r *reader) skip(src io.Reader, at apitype.SourceOffset, want fingerprint) 
 	return nil
 }
 
-// readByteBefore moves from the start of the input to pos, which must not be 0, and returns the last byte that it has passed.
-func (r *reader) readByteBefore(src io.Reader, pos uint64) (byte, error) {
-	passed, err := r.pass(src, int64(min(pos-1, math.MaxInt64)))
+// passTo reads the input up to pos, and only adds it to the fingerprint.
+func (r *reader) passTo(pos uint64) error {
+	for r.pos < pos {
+		chunk, err := r.r.Peek(int(min(pos-r.pos, uint64(r.r.Size()))))
+		if err == io.EOF {
+			return fmt.Errorf("the input has only %d bytes, so it is not the one that was sent before", r.pos+uint64(len(chunk)))
+		}
+		if err != nil {
+			return err
+		}
 
-	var last byte
-	if err == nil {
-		last, err = r.r.ReadByte()
+		r.head.extend(chunk)
+		r.pos += uint64(len(chunk))
+		r.lastPassed = chunk[len(chunk)-1]
+		_, _ = r.r.Discard(len(chunk))
 	}
-	if err == io.EOF {
-		return 0, fmt.Errorf("the input has only %d bytes, so it is not the one that was sent before", passed)
-	}
-	return last, err
-}
-
-// pass moves over the first n bytes of the input. If the input is shorter, it returns its size and io.EOF.
-func (r *reader) pass(src io.Reader, n int64) (int64, error) {
-	// Seek if possible. That fails for a pipe, whose bytes must be read and discarded instead.
-	s, ok := src.(io.Seeker)
-	if !ok {
-		return io.CopyN(io.Discard, r.r, n)
-	}
-	readAhead, err := s.Seek(0, io.SeekCurrent)
-	if err != nil {
-		return io.CopyN(io.Discard, r.r, n)
-	}
-
-	// The input begins in the middle of a file if a script has read a part of its standard input.
-	start := readAhead - int64(r.r.Buffered())
-	end, err := s.Seek(0, io.SeekEnd)
-	if err != nil {
-		return 0, err
-	}
-	if end-start < n {
-		return end - start, io.EOF
-	}
-
-	r.r.Reset(src)
-	_, err = s.Seek(start+n, io.SeekStart)
-	return n, err
+	return nil
 }
 
 // isCloudEvent reports whether a JSON text is a structured CloudEvent. Anything else is the data of one.
