@@ -207,7 +207,19 @@ func (s *Schema) CheckDecoded(ctx context.Context, doc any, decodeAgain func() a
 		return result
 	}
 
-	if err := cores.Long(ctx, func() { result = s.check(ctx, decodeAgain(), maxSteps, time.Time{}) }); err != nil {
+	return s.CheckLarge(ctx, func() (any, error) { return decodeAgain(), nil })
+}
+
+// CheckLarge is Check for a value that is too costly to decode more than once, so it goes straight to a slot for long work. An
+// error of decode is returned as it is.
+func (s *Schema) CheckLarge(ctx context.Context, decode func() (any, error)) (result error) {
+	err := cores.Long(ctx, func() {
+		var doc any
+		if doc, result = decode(); result == nil {
+			result = s.check(ctx, doc, maxSteps, time.Time{})
+		}
+	})
+	if err != nil {
 		return fmt.Errorf("%w: %w", ErrUnchecked, err)
 	}
 	if overBudget(result) {

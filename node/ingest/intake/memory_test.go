@@ -24,10 +24,15 @@ func liveBytes() int64 {
 }
 
 func TestARequestThatWaitsForItsSchemaCheckHoldsNoDecodedData(t *testing.T) {
+	for _, size := range []int{largeBytes - 100, 3 * largeBytes} {
+		waitWithoutDecodedData(t, "["+strings.Repeat(`{"v":1},`, size/len(`{"v":1},`))+`{"v":1}]`)
+	}
+}
+
+func waitWithoutDecodedData(t *testing.T, data string) {
 	synctest.Test(t, func(t *testing.T) {
 		const requests = 8
 		ch := fsm.ChannelInfo{Spec: spec.Channel{Schema: spec.RawJSON(`{"items":{"required":["v"]}}`)}}
-		data := "[" + strings.Repeat(`{"v":1},`, 50_000) + `{"v":1}]`
 		events := []event.Event{record(data)}
 
 		slots := cores.New(1)

@@ -29,6 +29,9 @@ type document struct {
 // just have been deployed before the channel's spec.
 const fieldDataSchema = "dataschema"
 
+// largeBytes is the size above which a schema check decodes an event's data only once it has a slot for long work.
+const largeBytes = 2 * cores.Free
+
 var errNoFields = errors.New("must be JSON or a form because the channel has a schema, id_from, key_from or type_from")
 
 func documentOf(e *event.Event) (doc document) {
@@ -51,8 +54,10 @@ func (r rules) apply(ctx context.Context, e *event.Event) (*Violation, error) {
 
 	version := r.spec.SchemaVersion(e.DataSchema)
 	compiled := r.schemas[version]
+	isLarge := len(e.Data) > largeBytes
+
 	var doc document
-	if compiled != nil || r.derivesID(e) || r.derivesKey(e) || r.derivesType(e) {
+	if (compiled != nil && !isLarge) || r.derivesID(e) || r.derivesKey(e) || r.derivesType(e) {
 		if err := cores.Spend(ctx, len(e.Data)); err != nil {
 			return nil, err
 		}
@@ -74,7 +79,20 @@ func (r rules) apply(ctx context.Context, e *event.Event) (*Violation, error) {
 		return &Violation{Field: "data", Reason: doc.err.Error()}, nil
 	}
 
-	err := compiled.CheckDecoded(ctx, doc.value, func() any { return documentOf(e).value })
+	var err, undecodable error
+	if isLarge {
+		err = compiled.CheckLarge(ctx, func() (any, error) {
+			decoded := documentOf(e)
+			undecodable = decoded.err
+			return decoded.value, decoded.err
+		})
+	} else {
+		err = compiled.CheckDecoded(ctx, doc.value, func() any { return documentOf(e).value })
+	}
+
+	if undecodable != nil {
+		return &Violation{Field: "data", Reason: undecodable.Error()}, nil
+	}
 	if err == nil || errors.Is(err, schema.ErrUnchecked) {
 		return nil, err
 	}
