@@ -268,6 +268,7 @@ func (s *shop) fill() (messageIDs []string) {
 func failingAfterOneBatch(t *testing.T, node string) string {
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: node})
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.Header["X-Forwarded-For"] = nil // The proxy then adds none, so the caller stays a local admin.
 		if !strings.HasSuffix(r.URL.Path, "/restore/events") {
 			proxy.ServeHTTP(w, r)
 			return
