@@ -35,9 +35,12 @@ func (t *Trial) tryAllTypes(have, want *spec.Channel, sample func() routing.Samp
 			continue
 		case i >= 0 && slices.Equal(have.Emitters[i].Types, e.Types):
 			continue
+		case !e.Accepts(spec.WarningNoMatch) && len(unusedTypes(e.Types, sample())) == len(e.Types):
+			// trySelection reports types that match nothing.
+			continue
 		case i >= 0:
 			before = have.Emitters[i].Types
-		case e.Accepts(spec.WarningNoMatch) || !isPartlyUnused(e.Types, sample()):
+		case e.Accepts(spec.WarningNoMatch) || len(unusedTypes(e.Types, sample())) == 0:
 			// A new emitter is meant to leave events out, so only an entry that may be misspelt is worth a warning.
 			continue
 		}
@@ -92,10 +95,4 @@ func unusedTypes(entries []string, sample routing.Sample) []string {
 	return slices.DeleteFunc(slices.Clone(entries), func(entry string) bool {
 		return slices.ContainsFunc(sample, func(e routing.SampledEvent) bool { return spec.MatchesType([]string{entry}, e.Type) })
 	})
-}
-
-// isPartlyUnused reports whether some entries match no event, but not all, which trySelection reports.
-func isPartlyUnused(entries []string, sample routing.Sample) bool {
-	unused := len(unusedTypes(entries, sample))
-	return unused > 0 && unused < len(entries)
 }
