@@ -24,8 +24,12 @@ type reuser struct {
 	acknowledged map[string]string // the data of each acknowledged event, by its client.Sum
 }
 
-// reusesIDs reports whether the plan has a reuser. Like the writer of offsets, it needs free space and a log that survives.
-func (p plan) reusesIDs() bool { return p.Offsets && p.Time < time.Hour }
+// reusesIDs reports whether the plan has a reuser. Like the writers of offsets and of timed events, it needs free space and a log
+// that survives. Its events must also stay readable until the end.
+func (p plan) reusesIDs() bool {
+	keepsHistory := p.Keep && p.Time < time.Hour && !p.cutsLog() && !p.overtakes()
+	return (p.Offsets || p.Timed) && keepsHistory
+}
 
 // reuseSpec returns a channel that keeps its events and ids for the whole run.
 func reuseSpec() []byte {
@@ -47,7 +51,7 @@ func (u *reuser) send(ctx context.Context) {
 
 		var batch, sent []string
 		for _, id := range ids {
-			data := fmt.Sprintf(`"%s/%d"`, id, d.IntN(3))
+			data := fmt.Sprintf(`{"of":%q,"version":%d}`, id, d.IntN(3))
 			sent = append(sent, data)
 			batch = append(batch, fmt.Sprintf(`{"specversion":"1.0","id":%q,"source":"/reuser","type":%q,"data":%s}`, id, types[0], data))
 		}
@@ -69,8 +73,12 @@ func (u *reuser) check(ctx context.Context) error {
 	node := u.anyClient()
 	ids, sums := map[string]bool{}, map[string]bool{}
 
-	for from := "0.0"; ; {
+	for from := "1"; ; {
 		page, a := node.Tail(ctx, reuseChannel, from, 1000, 0)
+		if page.First > 0 && from == "1" { // the log before the channel's events is gone
+			from = fmt.Sprint(page.First)
+			continue
+		}
 		if err := errorOf(a); err != nil {
 			return err
 		}
