@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"penstock/internal/spec"
 )
 
 // The actions whose records have changes. Each has one target.
@@ -35,6 +37,15 @@ func (a Action) CheckChanges() error {
 		return fmt.Errorf("the audit record would have %d bytes of changes, more than %d; change fewer fields at once", size, maxChangeBytes)
 	}
 	return nil
+}
+
+// loggedChanges returns the beginning of the changes for the node's log, which others than admins may read.
+func (a Action) loggedChanges() string {
+	lines := make([]string, len(a.Changes))
+	for i, line := range a.Changes {
+		lines[i] = spec.RedactAuditedChange(line)
+	}
+	return fmt.Sprintf("%.2048s", strings.Join(lines, "; "))
 }
 
 // stored returns the targets of the action's intent.

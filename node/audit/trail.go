@@ -196,7 +196,7 @@ func (t *Trail) commitIntent(ctx context.Context, action Action, result string) 
 	}
 
 	t.log.Info("action started", "action", action.Name, "actor", action.Actor, "intent", hex.EncodeToString(id[:]),
-		"request", action.RequestID, "ids", action.Targets, "changes", fmt.Sprintf("%.2048s", strings.Join(action.Changes, "; ")))
+		"request", action.RequestID, "ids", action.Targets, "changes", action.loggedChanges())
 	return id, nil
 }
 

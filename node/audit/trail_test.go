@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -204,4 +205,17 @@ func TestRejectionsOfOneKindHideNoneOfAnother(t *testing.T) {
 	// Once those kinds have been quiet for long enough, the full table has space for a new one.
 	now = now.Add(maxRejectionInterval)
 	require.True(t, recorded("new", "delete"), "quiet kinds free their entries")
+}
+
+func TestTheLogLineOfAChangeHasNoPathOfAWebhook(t *testing.T) {
+	b := testbed.New(t)
+	var log strings.Builder
+	trail := New(b, b.Machine, day, slog.New(slog.NewTextHandler(&log, nil)))
+
+	change := `~ emitters[chat].webhook.url: "https://chat.example/hush" -> "https://chat.example/hush2"`
+	action := Action{Actor: "ada", Name: ChannelPut, Targets: []string{"orders"}, Changes: []string{change}}
+	require.NoError(t, trail.Do(t.Context(), action, succeed))
+
+	require.Contains(t, log.String(), "chat.example")
+	require.NotContains(t, log.String(), "hush")
 }
