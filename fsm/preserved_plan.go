@@ -26,9 +26,10 @@ func (c *channel) historyBytesAround(index uint64) uint64 {
 	return c.historyBytesAfter(index)
 }
 
-// keptFrom returns the index from which on the channel's events are readable and within retention.keep, or noIndex.
-func (s *state) keptFrom(c *channel) uint64 {
-	return max(c.readableFrom(s.horizon), c.kept(s.keepCutoff(c, s.stamp)))
+// keptFrom returns the index from which on the channel's events are readable, within retention.keep and newer than the stamp
+// since, or noIndex.
+func (s *state) keptFrom(c *channel, since int64) uint64 {
+	return max(c.readableFrom(s.horizon), c.kept(max(since, s.keepCutoff(c, s.stamp))))
 }
 
 // HistorySize is the size of one channel's events within retention.keep, in bytes before compression.
@@ -37,13 +38,13 @@ type HistorySize struct {
 	Staying int64 // the part that a yield leaves in its original entries
 }
 
-// HistorySizes returns the size of each channel that has history, for a yield to index.
-func (m *Machine) HistorySizes(index uint64) (sizes []HistorySize) {
+// HistorySizes returns the size of each channel that has history after the stamp since, for a yield to index.
+func (m *Machine) HistorySizes(index uint64, since int64) (sizes []HistorySize) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 
 	for _, c := range m.mu.order {
-		if from := m.mu.keptFrom(c); from != noIndex {
+		if from := m.mu.keptFrom(c, since); from != noIndex {
 			sizes = append(sizes, HistorySize{Kept: int64(c.historyBytesAround(from)), Staying: int64(c.historyBytesAfter(max(from, index)))})
 		}
 	}
@@ -56,8 +57,8 @@ type HistoryRange struct {
 }
 
 // HistoryAtRisk returns the ranges to preserve before a yield to index, so that each channel keeps the newest share bytes of its
-// history. It also returns an upper bound on their size.
-func (m *Machine) HistoryAtRisk(index uint64, share int64) (ranges []HistoryRange, bytes int64) {
+// history after the stamp since. It also returns an upper bound on their size.
+func (m *Machine) HistoryAtRisk(index uint64, share, since int64) (ranges []HistoryRange, bytes int64) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 
@@ -67,7 +68,7 @@ func (m *Machine) HistoryAtRisk(index uint64, share int64) (ranges []HistoryRang
 			continue
 		}
 
-		for _, r := range c.historyAtRisk(max(m.mu.keptFrom(c), withinShare.index), index) {
+		for _, r := range c.historyAtRisk(max(m.mu.keptFrom(c, since), withinShare.index), index) {
 			ranges = append(ranges, r)
 			bytes += int64(c.historyBytesAround(r.From) - c.historyBytesAfter(r.To))
 		}

@@ -99,7 +99,7 @@ func TestACopyIsDueForErasureWithItsOldestEventAndNoEarlier(t *testing.T) {
 // preserve copies what a yield would take, or sometimes any range, and then yields.
 func (w *world) preserve(e EmitterInfo) {
 	to := w.index - w.Uint64N(min(w.index, 20))
-	ranges, _ := w.m.HistoryAtRisk(to, oneOf[int64](w, 1<<10, 1<<20))
+	ranges, _ := w.m.HistoryAtRisk(to, oneOf[int64](w, 1<<10, 1<<20), 0)
 	if w.seldom() {
 		ranges = append(ranges, HistoryRange{ChannelIndex: e.ChannelIndex, From: w.Uint64N(w.index), To: to})
 	}

@@ -47,8 +47,17 @@ func fairShare(sizes []fsm.HistorySize, shared, mayCopy int64) int64 {
 	return unit * int64(sort.Search(int(shared/unit), func(n int) bool { return exceeds(unit * int64(n+1)) }))
 }
 
+// preservedSince returns the stamp up to which events are too old to preserve, whatever retention.keep says. Their copy would
+// soon be due for erasure, and take all earlier log with it.
+func (k *LogKeeper) preservedSince() int64 {
+	if k.Eraser == nil {
+		return 0
+	}
+	return k.Machine.Calendar().Add(k.Eraser.Now().UnixNano(), -k.Eraser.Deadline.LongestKeep())
+}
+
 // shareFor returns the fair share for a yield to index.
-func (k *LogKeeper) shareFor(index uint64, stats wal.Stats) int64 {
+func (k *LogKeeper) shareFor(index uint64, since int64, stats wal.Stats) int64 {
 	_, all := k.Machine.Holdings()
 	space := max(int64(capacity(stats))-min(all.Needed, k.Log.SizeFrom(k.Machine.Floor())), 0)
 
@@ -57,7 +66,7 @@ func (k *LogKeeper) shareFor(index uint64, stats wal.Stats) int64 {
 	if nearlyFull(stats) {
 		mayCopy = min(mayCopy, k.SegmentBytes)
 	}
-	return fairShare(k.Machine.HistorySizes(index), space/sharedPart, mayCopy)
+	return fairShare(k.Machine.HistorySizes(index, since), space/sharedPart, mayCopy)
 }
 
 // preserveStep preserves what a yield to index would take, and returns how far the yield may go. That is less than index if
@@ -67,8 +76,9 @@ func (k *LogKeeper) preserveStep(ctx context.Context, index uint64, stats wal.St
 		return index, nil
 	}
 
-	share := k.shareFor(index, stats)
-	ranges, bytes := k.Machine.HistoryAtRisk(index, share)
+	since := k.preservedSince()
+	share := k.shareFor(index, since, stats)
+	ranges, bytes := k.Machine.HistoryAtRisk(index, share, since)
 	if len(ranges) > 0 && k.waitsForLeader(stats) {
 		return 0, nil
 	}
@@ -77,10 +87,10 @@ func (k *LogKeeper) preserveStep(ctx context.Context, index uint64, stats wal.St
 	if step := min(max(free/2, k.SegmentBytes), maxBudget); bytes > step {
 		from := min(k.Machine.Horizon()+1, index)
 		index = from + uint64(sort.Search(int(index-from), func(n int) bool {
-			_, bytes := k.Machine.HistoryAtRisk(from+uint64(n), share)
+			_, bytes := k.Machine.HistoryAtRisk(from+uint64(n), share, since)
 			return bytes >= step
 		}))
-		ranges, _ = k.Machine.HistoryAtRisk(index, share)
+		ranges, _ = k.Machine.HistoryAtRisk(index, share, since)
 	}
 	return index, k.preserve(ctx, ranges)
 }
@@ -90,7 +100,9 @@ func (k *LogKeeper) preserveAll(ctx context.Context, index uint64) error {
 	if !k.Machine.Allows(command.KindPreserve) {
 		return nil
 	}
-	ranges, _ := k.Machine.HistoryAtRisk(index, k.shareFor(index, k.Log.Stats()))
+
+	since := k.preservedSince()
+	ranges, _ := k.Machine.HistoryAtRisk(index, k.shareFor(index, since, k.Log.Stats()), since)
 	return k.preserve(ctx, ranges)
 }
 
@@ -99,13 +111,15 @@ func (k *LogKeeper) pressed(stats wal.Stats) bool {
 	return k.hurried(stats) || stats.LowWater || stats.RetainedBytes >= int64(capacity(stats))/16*13
 }
 
-// waitsForLeader reports whether this node is a follower that has recently seen another node raise the horizon.
+// waitsForLeader reports whether this node is a follower that has recently seen another node yield.
 func (k *LogKeeper) waitsForLeader(stats wal.Stats) bool {
 	if k.Cluster.IsLeader() {
 		return false
 	}
 
-	if horizon := k.Machine.Horizon(); horizon != k.seenHorizon || k.seenAt.IsZero() {
+	// The horizon also follows expiring events, as often as once a second, but only a yield takes it past kept ones.
+	horizon := k.Machine.Horizon()
+	if hasYielded := horizon != k.seenHorizon && horizon > k.Machine.Kept(); hasYielded || k.seenAt.IsZero() {
 		k.seenHorizon, k.seenAt = horizon, time.Now()
 	}
 	if k.pressed(stats) {

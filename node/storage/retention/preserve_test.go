@@ -228,3 +228,52 @@ func TestTheFairShareGoesToTheSmallestHistoriesFirst(t *testing.T) {
 	require.EqualValues(t, 60*kib, fairShare(sizes, 200*kib, 50*kib), "the copies are limited too")
 	require.Zero(t, fairShare(sizes, 0, 0))
 }
+
+func TestAFollowerFreesSpaceWhileTheHorizonFollowsExpiringEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const expiring = 20 // one in each round
+
+		l := newFullLog(t, "busy", "quiet")
+		l.cluster.follows = true
+		for range expiring {
+			l.write("busy", 10)
+			l.Advance(time.Minute)
+		}
+		l.Advance(72*time.Hour - expiring*time.Minute)
+
+		l.Send("quiet", "only")
+		for !l.keeper.short(l.Stats()) {
+			l.write("busy", 16<<10)
+		}
+		for range expiring / 4 {
+			l.write("busy", 10)
+			l.round()
+		}
+
+		require.False(t, l.keeper.short(l.Stats()))
+		require.Len(t, shown(t, l.Bed, l.indexOf("quiet")), 1)
+	})
+}
+
+func TestAKeepBeyondTheDeadlineCostsOtherChannelsNoHistory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const deadline = Deadline(24 * time.Hour)
+
+		l := newFullLog(t, "busy", "old", "quiet")
+		l.keeper.Eraser = erasingKeeperOn(l.Bed).Eraser
+		l.keeper.Eraser.Deadline = deadline
+
+		l.Send("old", "soon due")
+		l.Advance(deadline.LongestKeep() + time.Minute)
+		l.Send("quiet", "recent")
+		for range 40 {
+			l.write("busy", 40<<10)
+			l.round()
+		}
+
+		l.Advance(time.Duration(deadline) - deadline.LongestKeep())
+		l.round()
+		require.Empty(t, shown(t, l.Bed, l.indexOf("old")))
+		require.Len(t, shown(t, l.Bed, l.indexOf("quiet")), 1)
+	})
+}
