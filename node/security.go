@@ -64,8 +64,14 @@ func (n *Node) openAccess() (err error) {
 // checkGuarded keeps a new node from serving the network without tokens. One that has a log starts and reports a finding
 // instead, because an upgrade must not take it down.
 func (n *Node) checkGuarded() error {
+	// A local log has yet to be applied. One in a bucket has been, and gets its first entry as soon as it is opened.
+	_, hasData := n.machine.HashKey()
+	if n.cfg.WAL.Storage != config.StorageS3 && n.wal.Stats().Last > 0 {
+		hasData = true
+	}
+
 	port := n.cfg.UnguardedPort()
-	if _, hasState := n.machine.HashKey(); port == "" || hasState || n.wal.Stats().Last > 0 {
+	if port == "" || hasData {
 		return nil
 	}
 	return fmt.Errorf("%s is not loopback, and the node has no tokens: set auth.tokens (docs/operate/access.md), or set "+
