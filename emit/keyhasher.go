@@ -9,28 +9,29 @@ import (
 type keyHasher struct {
 	secret  func() event.IDKey
 	isQueue bool
-	// onlyRedriven is set for a queue with a transform whose spec doesn't mention keys. Its channel need not have the key_from
-	// that gave a redriven event its key.
-	onlyRedriven bool
+	// onlyCopies is set for a queue with a transform whose spec doesn't mention keys. Its channel need not have the key_from
+	// that gave a redriven or moved event its key.
+	onlyCopies bool
 }
 
 // newKeyHasher returns nil if the emitter hashes no key.
 func newKeyHasher(e *spec.Emitter, deps ExpressionDeps) *keyHasher {
-	onlyRedriven := e.Keys == "" && e.Queue != nil && e.Transform != ""
-	if e.Keys != spec.KeysHashed && !onlyRedriven {
+	onlyCopies := e.Keys == "" && e.Queue != nil && e.Transform != ""
+	if e.Keys != spec.KeysHashed && !onlyCopies {
 		return nil
 	}
 
 	secret := func() event.IDKey { return deps.IDKey(deps.ChannelIndex) }
-	return &keyHasher{secret: secret, isQueue: e.Queue != nil, onlyRedriven: onlyRedriven}
+	return &keyHasher{secret: secret, isQueue: e.Queue != nil, onlyCopies: onlyCopies}
 }
 
 // hide also hashes a key that the producer has set, because it must stay in one group with an equal key from key_from. It does
 // not write to the array of e.Extensions.
 func (h *keyHasher) hide(e *event.Event) {
 	_, redriven := e.Extension(event.ExtensionFrom)
+	_, wasHashed := e.Extension(event.ExtensionHashed)
 	sentAsItIs := h.isQueue && e.IsMessage()
-	if e.OrderKey() == "" || sentAsItIs || (h.onlyRedriven && !redriven) {
+	if e.OrderKey() == "" || sentAsItIs || (h.onlyCopies && !redriven && !wasHashed) {
 		return
 	}
 

@@ -95,6 +95,20 @@ func TestARedriveDoesNotUndoATransform(t *testing.T) {
 	})
 }
 
+func TestAMoveToAQueueWithTheSameTransformKeepsTheKeyHidden(t *testing.T) {
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		const target = `{"name":"other","kind":"queue","queue":{"name":"other"},` + onlyTotal + `}`
+		other := q.on("other")
+		ask[apitype.Applied](q.nodes[0], "PUT /v1/channels/other", `{"semantics":"at-least-once","order":"none","emitters":[`+target+`]}`)
+		q.declare(keyedByMail, onlyTotal)
+
+		q.operate("channels/c/events", `{"total":1,"mail":"a@example.com"}`)
+		q.startMove(params{"DestinationArn": other.ARN()})
+		require.Equal(t, "COMPLETED", q.awaitMove().Status)
+		other.groupOfNext()
+	})
+}
+
 func TestARestoredBypassIsReportedAndDoesNotStopOtherChanges(t *testing.T) {
 	withQueues(t, 1, func(t *testing.T, q queues) {
 		const restored = `{"semantics":"at-least-once",` + keyedByMail + `,"emitters":[{"name":"q","kind":"queue",` + onlyTotal + `}]}`
