@@ -38,7 +38,7 @@ type compiler struct {
 	literals     meter    // the cost of the numbers in the text
 	patternsCost int      // see maxPatternsCost
 	readsBody    bool     // whether the expression mentions response.body
-	inHas        bool     // whether the operand of has() is being compiled
+	guarded      bool     // whether the operand of has(), or the variable before a ?, is being compiled
 	err          error    // the first error found
 }
 
@@ -368,6 +368,9 @@ func (c *compiler) variable(e ast.Expr) node {
 	}
 
 	// The checker has rejected every other name, so this is varData.
+	if c.guarded {
+		return func(r *run) (any, error) { return r.in.parsedData() }
+	}
 	return (*run).data
 }
 
@@ -375,9 +378,9 @@ func (c *compiler) variable(e ast.Expr) node {
 func (c *compiler) field(e ast.Expr) node {
 	s := e.AsSelect()
 	name := any(s.FieldName())
-	if s.IsTestOnly() && !c.inHas {
-		c.inHas = true
-		defer func() { c.inHas = false }()
+	if s.IsTestOnly() && !c.guarded {
+		c.guarded = true
+		defer func() { c.guarded = false }()
 	}
 
 	if isOptional(s.Operand()) {

@@ -54,7 +54,11 @@ func (c *checker) optionalCall(e ast.Expr, operands []types.Kind) (staticType, b
 // element compiles container[key], which is the last step of path.
 func (c *compiler) element(path, container ast.Expr, key node) node {
 	optional := isOptional(path)
+	wasGuarded := c.guarded
+	c.guarded = wasGuarded || (optional && container.Kind() == ast.IdentKind)
 	outer := c.container(container)
+	c.guarded = wasGuarded
+
 	lookUp := c.lookUpFor(optional)
 	return func(r *run) (any, error) {
 		from, err := outer(r)

@@ -63,7 +63,7 @@ func (r *run) lookUp(container, key any) (any, error) {
 
 // lookUpFor returns how the step that is being compiled finds its item.
 func (c *compiler) lookUpFor(optional bool) func(r *run, container, key any) (any, error) {
-	if optional || c.inHas {
+	if optional || c.guarded {
 		return (*run).unloadedItem
 	}
 	return (*run).lookUp

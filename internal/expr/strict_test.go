@@ -57,7 +57,10 @@ func TestAFilterFailsIfItReadsJSONThatIsLabelledAsText(t *testing.T) {
 		for _, contentType := range []string{"text/plain;charset=UTF-8", "application/octet-stream", ""} {
 			e := event.Event{Type: "t", DataContentType: contentType, DataKind: event.DataBinary, Data: []byte(data)}
 			requireVerdicts(t, `data.n == 1`, e, want)
-			requireVerdicts(t, `has(data.n) && data.n == 1`, e, want)
+			requireVerdicts(t, `has(data.m) || data.n == 1`, e, want)
+			requireVerdicts(t, `has(data.n) && data.n == 1`, e, NoMatch)
+			requireVerdicts(t, `data.?n.m.orValue(0) == 1`, e, NoMatch)
+			requireVerdicts(t, `data[?"n"].orValue(0) == 1`, e, NoMatch)
 			requireVerdicts(t, `event.type == "t"`, e, Match)
 		}
 	}
