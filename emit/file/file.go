@@ -31,6 +31,12 @@ import (
 	"penstock/internal/vfs"
 )
 
+// The files hold payloads, so only the node's user and group may read them.
+const (
+	fileMode = 0o640
+	dirMode  = 0o750
+)
+
 // Sink writes under one directory.
 type Sink struct {
 	// AcceptedAt, if set before the first delivery, adds the time of acceptance and the order to each line.
@@ -67,7 +73,7 @@ func (s *Sink) makeDir(dir string) error {
 		}
 	}
 
-	if err := s.fs.MkdirAll(dir, 0o755); err != nil {
+	if err := s.fs.MkdirAll(dir, dirMode); err != nil {
 		return err
 	}
 	return s.fs.SyncDir(filepath.Dir(dir))
@@ -127,7 +133,7 @@ func (s *Sink) write(ctx context.Context, b *sink.Batch) (err error) {
 	tmp := s.claimTemporary(b.ID)
 	defer release(tmp)
 
-	f, err := s.fs.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	f, err := s.fs.OpenFile(tmp, os.O_RDWR|os.O_CREATE|os.O_TRUNC, fileMode)
 	if err != nil {
 		return fmt.Errorf("create: %w", bare(err))
 	}

@@ -428,3 +428,16 @@ func TestALargeBatchIsWrittenInPieces(t *testing.T) {
 type writerFunc func(b []byte) (int, error)
 
 func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
+
+func TestOtherUsersCannotReadTheArchive(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "archive")
+	s, err := Open(vfs.OS, dir, "n1")
+	require.NoError(t, err)
+	require.True(t, s.Deliver(t.Context(), &sink.Batch{ID: batchID, Deliveries: []sink.Delivery{{Event: event.Event{ID: "a"}}}}).OK)
+
+	for _, path := range []string{dir, filepath.Join(dir, batchID+suffix)} {
+		info, err := os.Stat(path)
+		require.NoError(t, err)
+		require.Zero(t, info.Mode().Perm()&0o007, path)
+	}
+}

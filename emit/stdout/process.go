@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/signal"
 
 	"golang.org/x/sys/unix"
 )
@@ -35,7 +36,15 @@ func OfProcess(w io.Writer) (io.Writer, error) {
 
 // Write first ends the half line that a killed predecessor may have left, because the first event would be glued to it.
 func (o *output) Write(lines []byte) (int, error) {
-	if !o.begun && mayEndMidLine(o.file) {
+	if o.begun {
+		return o.file.Write(lines)
+	}
+
+	// With 2>&1, the log line about a broken pipe would end the process. Unlike signal.Ignore, this doesn't pass to plugins.
+	if isPipeOfLog(o.file) {
+		signal.Notify(brokenPipes, unix.SIGPIPE)
+	}
+	if mayEndMidLine(o.file) {
 		if _, err := o.file.WriteString("\n"); err != nil {
 			return 0, err
 		}
@@ -43,6 +52,17 @@ func (o *output) Write(lines []byte) (int, error) {
 
 	o.begun = true
 	return o.file.Write(lines)
+}
+
+// brokenPipes takes signals that nobody needs to read.
+var brokenPipes = make(chan os.Signal, 1)
+
+// isPipeOfLog reports whether f is the same pipe as standard error. The journal's socket doesn't count, because a node that has
+// lost it must end, so that systemd gives it a new one.
+func isPipeOfLog(f *os.File) bool {
+	info, err := f.Stat()
+	log, logErr := os.Stderr.Stat()
+	return err == nil && logErr == nil && info.Mode()&os.ModeNamedPipe != 0 && os.SameFile(info, log)
 }
 
 // mayEndMidLine is false only if f is known to be empty or to end with a line break. Nobody can tell that of a pipe.

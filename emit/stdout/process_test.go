@@ -86,3 +86,21 @@ func TestABrokenPipeFailsTheAttemptAndNotTheProcess(t *testing.T) {
 	require.EqualError(t, child.Run(), "exit status 3")
 	require.Contains(t, reason.String(), "broken pipe")
 }
+
+func TestLoggingAFailedAttemptToTheSamePipeDoesNotKillTheProcess(t *testing.T) {
+	const asChild = "STDOUT_TEST_CHILD"
+	if os.Getenv(asChild) != "" {
+		_, _ = os.Stderr.WriteString(deliverTwice(t, os.Stdout).Reason + "\n")
+		os.Exit(3)
+	}
+
+	r, w, err := os.Pipe()
+	require.NoError(t, err)
+	require.NoError(t, r.Close())
+	defer w.Close()
+
+	child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+	child.Env = append(os.Environ(), asChild+"=1")
+	child.Stdout, child.Stderr = w, w
+	require.EqualError(t, child.Run(), "exit status 3")
+}
