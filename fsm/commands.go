@@ -42,6 +42,7 @@ var commands = [command.LastKind + 1]commandDef{
 	command.KindWithdraw:       {rule: apply((*state).withdraw), heavy: true, routine: true, needs: feature{level: secondLevel, name: "lasting cancellations"}},
 	command.KindPurgeEvents:    {rule: apply((*state).purgeEvents), needs: feature{level: secondLevel, name: "purges by key or id"}},
 	command.KindPreserve:       {rule: apply((*state).preserve), routine: true, erases: true, needs: feature{level: secondLevel, name: "preserved history"}},
+	command.KindCheckedPut:     {rule: apply((*state).putChecked), needs: feature{level: secondLevel, name: "checked starts"}},
 }
 
 // commandDef says how the state machine treats one kind of command.

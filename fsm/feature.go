@@ -65,7 +65,7 @@ func (m *Machine) CheckEnabled(b []byte) error {
 		}
 	}
 
-	if kind != command.KindChannelPut {
+	if kind != command.KindChannelPut && kind != command.KindCheckedPut {
 		return nil
 	}
 	level := m.Feature()
@@ -85,6 +85,10 @@ func (f feature) usedByPut(b []byte) bool {
 	c, err := command.Decode(b)
 	if err != nil {
 		return false
+	}
+
+	if checked, ok := c.(command.CheckedPut); ok {
+		c = checked.Put
 	}
 
 	stored := c.(command.ChannelPut).Spec

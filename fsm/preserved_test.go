@@ -110,3 +110,18 @@ func (w *world) preserve(e EmitterInfo) {
 	}
 	w.do(command.Yield{Index: to})
 }
+
+func TestAStartCountsPreservedHistoryAsMissed(t *testing.T) {
+	r := newQuietHarness(t, 3)
+	location := r.preserve(1, 2)
+	r.apply(command.Yield{Index: location})
+	require.Greater(t, r.m.Horizon(), r.entries[2])
+
+	from := r.m.MissedFrom(r.channel, "earliest", r.stamp)
+	require.Greater(t, from, r.entries[0], "that event is gone")
+	require.LessOrEqual(t, from, r.entries[1])
+	require.GreaterOrEqual(t, from, r.m.HorizonOf(r.channel), "a replay can begin there")
+
+	r.apply(command.Yield{Index: r.index + 1})
+	require.Zero(t, r.m.MissedFrom(r.channel, "earliest", r.stamp), "nothing is left to miss")
+}

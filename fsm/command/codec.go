@@ -59,14 +59,23 @@ func (c Request) Append(dst []byte) []byte { return append(head(dst, KindRequest
 func decodeRequest(r *wire.Reader) Command { return Request{Body: r.Rest()} }
 
 // Append implements Command.
-func (c ChannelPut) Append(dst []byte) []byte {
-	dst = wire.AppendUint(head(dst, KindChannelPut), c.IfVersion)
+func (c ChannelPut) Append(dst []byte) []byte { return c.appendBody(head(dst, KindChannelPut)) }
+
+func (c ChannelPut) appendBody(dst []byte) []byte {
+	dst = wire.AppendUint(dst, c.IfVersion)
 	dst = wire.AppendBool(dst, c.Discard)
 	return wire.AppendBytes(dst, c.Spec)
 }
 
 func decodeChannelPut(r *wire.Reader) Command {
 	return ChannelPut{IfVersion: r.Uint(), Discard: r.Bool(), Spec: r.Bytes()}
+}
+
+// Append implements Command.
+func (c CheckedPut) Append(dst []byte) []byte { return c.Put.appendBody(head(dst, KindCheckedPut)) }
+
+func decodeCheckedPut(r *wire.Reader) Command {
+	return CheckedPut{Put: decodeChannelPut(r).(ChannelPut)}
 }
 
 // Append implements Command.

@@ -34,6 +34,10 @@ type ChannelPut struct {
 	Discard   bool   // allow removing emitters with open deliveries, and discard those
 }
 
+// CheckedPut is a ChannelPut with one more condition: no new emitter's start may miss events that the channel still has. The
+// proposer has checked that already, but deliveries can finish before the commit. It fails with Conflict.
+type CheckedPut struct{ Put ChannelPut }
+
 // IfAbsent is the IfVersion of a ChannelPut that may only create its channel.
 const IfAbsent = math.MaxUint64
 
@@ -130,6 +134,7 @@ type EmitterPause struct {
 func (ClusterInit) Kind() Kind   { return KindClusterInit }
 func (Request) Kind() Kind       { return KindRequest }
 func (ChannelPut) Kind() Kind    { return KindChannelPut }
+func (CheckedPut) Kind() Kind    { return KindCheckedPut }
 func (ChannelDelete) Kind() Kind { return KindChannelDelete }
 func (Tick) Kind() Kind          { return KindTick }
 func (Assign) Kind() Kind        { return KindAssign }

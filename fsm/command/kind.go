@@ -45,6 +45,7 @@ const (
 	KindWithdraw       Kind = 36
 	KindPurgeEvents    Kind = 37
 	KindPreserve       Kind = 38
+	KindCheckedPut     Kind = 39
 
 	LastKind Kind = iota // the number of lines above
 )
@@ -92,6 +93,7 @@ var kinds = [LastKind + 1]struct {
 	KindWithdraw:       {"withdraw", decodeWithdraw},
 	KindPurgeEvents:    {"purge-events", decodePurgeEvents},
 	KindPreserve:       {"preserve", decodePreserve},
+	KindCheckedPut:     {"checked-put", decodeCheckedPut},
 }
 
 // String returns the name used in docs/internals/format/command.md.

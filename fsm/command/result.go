@@ -27,7 +27,7 @@ const (
 	AlreadyClosed   Status = 12 // the intent has another outcome, or the source's request is already committed
 	NotNeeded       Status = 13 // the events of a carry are no longer needed, or have moved
 	Restoring       Status = 14 // a restore holds the channel, so it takes no new events yet
-	Conflict        Status = 15 // from feature level 2: the events in Dups reuse ids for other content
+	Conflict        Status = 15 // from feature level 2: the events in Dups reuse ids for other content, or a CheckedPut would miss events
 )
 
 var statusNames = [...]string{

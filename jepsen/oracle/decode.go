@@ -72,6 +72,9 @@ func decodeCommand(b []byte) ([]Command, error) {
 	}
 
 	switch c := c.(type) {
+	case command.CheckedPut:
+		put, err := decodePut(c.Put)
+		return []Command{put}, err
 	case command.ChannelPut:
 		put, err := decodePut(c)
 		return []Command{put}, err

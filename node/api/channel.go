@@ -154,7 +154,6 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit
 		return putResponse{}, prob
 	}
 
-	firstEvents := a.firstEvents(have, want)
 	if prob := a.checkResults(have, want); prob != nil {
 		return putResponse{}, a.rejectSpec(ctx, r, action, prob)
 	}
@@ -194,10 +193,9 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit
 		if prob := a.checkJobs(ctx, action, want, cmd.Discard); prob != nil {
 			return putResponse{}, prob
 		}
-		if result, prob = a.writeSpec(ctx, action, "", have, want, cmd); prob != nil {
+		if result, prob = a.writeChecked(ctx, action, have, want, cmd); prob != nil {
 			return putResponse{}, prob
 		}
-		advice = append(advice, a.lateStarts(result.Index, want, firstEvents)...)
 	}
 
 	out := a.changeResponse(want.Name, result)

@@ -2,13 +2,16 @@ package api
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"slices"
 
 	"penstock/client/apitype"
 	"penstock/fsm"
+	"penstock/fsm/command"
 	"penstock/internal/spec"
+	"penstock/node/audit"
 )
 
 // checkResults refuses a valid spec that would lose events or leave some out. It looks only at what want adds or changes, so that
@@ -93,17 +96,13 @@ func (a channelAPI) checkStart(have fsm.ChannelInfo, want *spec.Channel, e *spec
 	if !a.startsInThePast(have, e) {
 		return nil
 	}
-	from := a.reachOf(have.Index, e.Start).MissedFrom
+	from := a.deps.Machine.MissedFrom(have.Index, e.Start, a.deps.Cluster.Now().UnixNano())
 	if from == 0 {
 		return nil
 	}
 
 	return specConflict(fmt.Sprintf("emitters[%s].start: %s would miss events that the channel still has, because a new emitter can't begin "+
 		"before the oldest pending one; leave out start, and %s", e.Name, e.Start, backfillAdvice(want, e, from)))
-}
-
-func (a channelAPI) reachOf(channelIndex uint64, start string) fsm.Reach {
-	return a.deps.Machine.ReachOf(channelIndex, start, a.deps.Cluster.Now().UnixNano())
 }
 
 // startsInThePast reports whether a change creates the emitter, and asks for earlier events. The state machine ignores a new
@@ -126,30 +125,18 @@ func backfillAdvice(c *spec.Channel, e *spec.Emitter, from uint64) string {
 	return "then send the earlier events with `" + command + "`"
 }
 
-// lateStarts names the emitters that a change has created with fewer events than checkStart expected, because deliveries or new
-// events came between that check and the commit. expected is the result of firstEvents before that check.
-func (a channelAPI) lateStarts(channelIndex uint64, want *spec.Channel, expected map[string]uint64) (out []string) {
-	for _, e := range want.Emitters {
-		first, isNew := expected[e.Name]
-		created, _ := a.deps.Machine.EmitterNamed(channelIndex, e.Name)
-		if !isNew || created.StartSeq < first {
-			continue
-		}
-
-		from := max(a.reachOf(channelIndex, e.Start).MissedFrom, channelIndex)
-		out = append(out, fmt.Sprintf("emitter %s has missed events that other emitters finished during this change; let it catch up, and %s",
-			e.Name, backfillAdvice(want, &e, from)))
+// writeChecked is writeSpec for a spec that has passed checkResults. Deliveries may have finished since, so if an emitter starts
+// in the past, the commit depends on that check still holding.
+func (a channelAPI) writeChecked(ctx context.Context, action audit.Action, have fsm.ChannelInfo, want *spec.Channel, put command.ChannelPut,
+) (command.ChannelResult, *problem) {
+	reachesBack := slices.ContainsFunc(want.Emitters, func(e spec.Emitter) bool { return a.startsInThePast(have, &e) })
+	if !reachesBack || !a.deps.Machine.Allows(command.KindCheckedPut) {
+		return a.writeSpec(ctx, action, "", have, want, put)
 	}
-	return out
-}
 
-// firstEvents returns, by name, the first event that each new emitter which starts in the past would get now.
-func (a channelAPI) firstEvents(have fsm.ChannelInfo, want *spec.Channel) map[string]uint64 {
-	first := map[string]uint64{}
-	for _, e := range want.Emitters {
-		if a.startsInThePast(have, &e) {
-			first[e.Name] = a.reachOf(have.Index, e.Start).FirstSeq
-		}
+	result, prob := a.writeSpec(ctx, action, "", have, want, command.CheckedPut{Put: put})
+	if result.Status == command.Conflict && a.readIndex(ctx) == nil {
+		prob = cmp.Or(a.checkResults(have, want), prob) // this one names the replay
 	}
-	return first
+	return result, prob
 }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"testing"
@@ -74,6 +75,7 @@ func TestAStartThatWouldMissStoredEventsIsRefusedWithAReplay(t *testing.T) {
 func TestAStartWithinAnotherEmittersBacklogGetsEveryEvent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
+		s.Commit(command.Feature{Level: 2})
 		s.putUnordered("", `,"emitters":[{"name":"old","kind":"stdout"}]`).ok(nil)
 		s.Send("orders", "a", "b")
 
@@ -83,17 +85,24 @@ func TestAStartWithinAnotherEmittersBacklogGetsEveryEvent(t *testing.T) {
 	})
 }
 
-func TestAnEmitterThatMissesEventsAfterTheCheckIsReported(t *testing.T) {
+func TestAStartThatWouldMissEventsOnlyAfterTheCheckIsRefusedToo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
+		s.Commit(command.Feature{Level: 2})
 		s.putUnordered("", "").ok(nil)
-		s.Send("orders", "a")
-		s.storeUnchecked(`,"emitters":[{"name":"new","kind":"stdout","start":"earliest"}]`)
 
+		var index uint64
+		s.BeforePropose = func(_ context.Context, cmd []byte) error {
+			if kind, _, _ := command.Split(cmd); kind == command.KindChannelPut || kind == command.KindCheckedPut {
+				index = s.Send("orders", "a").Index
+			}
+			return nil
+		}
+
+		refused := s.putUnordered("", `,"emitters":[{"name":"new","kind":"stdout","start":"earliest"}]`).problem(409, "conflict")
+		require.Contains(t, refused.Detail, fmt.Sprintf("`penstock replay orders/new --from-index %d`", index))
 		ch, _ := s.Machine.Channel("orders")
-		warnings := channelAPI{backend: s.api.backend}.lateStarts(ch.Index, &ch.Spec, map[string]uint64{"new": 1})
-		require.Len(t, warnings, 1)
-		require.Contains(t, warnings[0], "penstock replay orders/new")
+		require.Empty(t, ch.Spec.Emitters)
 	})
 }
 

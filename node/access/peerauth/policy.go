@@ -33,6 +33,7 @@ var commands = map[command.Kind]policy{
 	// A node that was just removed still forwards the requests that it has accepted.
 	command.KindRequest: {roles: producer, leaving: true},
 
+	command.KindCheckedPut:    {roles: admin},
 	command.KindChannelPut:    {roles: admin},
 	command.KindChannelDelete: {roles: admin},
 	command.KindJobStart:      {roles: operator, channels: (*Checker).channelsOfCommand},
