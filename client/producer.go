@@ -4,6 +4,7 @@ import (
 	"container/list"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -207,7 +208,7 @@ func (p *Producer) add(f *Future, text []byte) (added bool, err error) {
 }
 
 // Close rejects new events, and waits until all others have their outcome. If ctx ends first, the remaining events fail
-// with ErrClosed, and Close returns an error that counts them. Otherwise it returns an error if events have failed
+// with ErrClosed, and Close returns an error that counts them. It also returns an error if events have failed
 // and nobody has called their Wait. It leaves the Client open, and may be called again.
 func (p *Producer) Close(ctx context.Context) error {
 	p.mu.Lock()
@@ -229,7 +230,7 @@ func (p *Producer) Close(ctx context.Context) error {
 
 	unseen := p.unseen.take()
 	if left > 0 {
-		return fmt.Errorf("close producer: gave up %d events: %w", left, ctx.Err())
+		return errors.Join(fmt.Errorf("close producer: gave up %d events: %w", left, ctx.Err()), unseen)
 	}
 	return unseen
 }

@@ -258,3 +258,19 @@ func TestCloseReportsTheFailuresThatNobodyHasLookedAt(t *testing.T) {
 		noError(t, p.Close(ctx))
 	})
 }
+
+func TestACloseThatGivesUpAlsoReportsEarlierFailures(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := producerOf(t, ProducerOptions{}, func([]string, func()) { time.Sleep(2 * time.Second) })
+		short, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+
+		p.Enqueue(ctx, Event{Type: "t", Data: func() {}})
+		p.Enqueue(ctx, Event{Type: "t"})
+
+		err := p.Close(short)
+		equal(t, true, errors.Is(err, context.DeadlineExceeded))
+		equal(t, true, strings.Contains(err.Error(), "2 events have failed"))
+		time.Sleep(2 * time.Second)
+	})
+}

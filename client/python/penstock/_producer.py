@@ -256,7 +256,7 @@ def _timeout_after(kind: type[BaseException] | None) -> float | None:
 
 def _raise_failures(given_up: int, unseen: RuntimeError | None) -> None:
     if given_up:
-        raise TimeoutError(f"close producer: gave up {given_up} events")
+        raise TimeoutError(f"close producer: gave up {given_up} events" + (f"; {unseen}" if unseen else ""))
     if unseen:
         raise unseen
 

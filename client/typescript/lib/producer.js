@@ -113,7 +113,10 @@ class Producer {
     this.#connection.close();
 
     const unseen = this.#unseen.take();
-    if (left > 0) throw new Error(`close producer: gave up ${left} events`, { cause: signal?.reason });
+    if (left > 0) {
+      const others = unseen ? `; ${unseen.message}` : "";
+      throw new Error(`close producer: gave up ${left} events${others}`, { cause: signal?.reason });
+    }
     if (unseen) throw unseen;
   }
 

@@ -95,3 +95,10 @@ test("close reports the failures that nobody has looked at", async () => {
   await assert.rejects(p.close(), /2 events have failed/);
   await p.close();
 });
+
+test("a close that gives up also reports earlier failures", async () => {
+  const p = producer();
+  await p.enqueue({ type: "t", data: NaN });
+  await p.enqueue({ type: "t", id: "held-given-up" });
+  await assert.rejects(p.close({ signal: AbortSignal.timeout(50) }), /gave up 1 events.*2 events have failed/);
+});

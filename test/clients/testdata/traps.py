@@ -80,6 +80,12 @@ class Traps(unittest.TestCase):
             seen.exception()
         p.close()
 
+    def test_a_close_that_gives_up_also_reports_earlier_failures(self):
+        p = producer()
+        p.enqueue(Event("t", ValueError()))
+        p.enqueue(Event("t", id="held-given-up"))
+        self.assertRaisesRegex(TimeoutError, "gave up 1 events.*2 events have failed", p.close, 0)
+
     def test_unseen_failures_do_not_mask_an_exception(self):
         with self.assertLogs("penstock"), self.assertRaises(KeyError), producer() as p:
             p.enqueue(Event("t", ValueError()))
