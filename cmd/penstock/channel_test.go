@@ -109,7 +109,7 @@ func TestChannelShowPrintsYAMLThatApplyTakesUnchanged(t *testing.T) {
 	for _, text := range []string{uncomment(channelExample), awkward} {
 		want, err := spec.ParseYAML([]byte(text))
 		require.NoError(t, err)
-		shown, err := json.Marshal(map[string]any{"spec": want[0].Redacted()})
+		shown, err := json.Marshal(map[string]any{"spec": want[0].ForAdmins()})
 		require.NoError(t, err)
 		path := "/v1/channels/" + want[0].Name
 		f := newFake(t, map[string]string{"GET " + path: string(shown), "PUT " + path: "{}"})

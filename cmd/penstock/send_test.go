@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -16,6 +17,10 @@ func TestSendReportsThatItSentNothing(t *testing.T) {
 	var committed atomic.Int64
 	committed.Store(2)
 	f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, ".fingerprint") {
+			fmt.Fprint(w, `{}`)
+			return
+		}
 		if r.URL.Query().Get("partition") == "0" {
 			committed.Store(3)
 		}
