@@ -33,11 +33,19 @@ func (c *Channel) InheritKeys(stored *Channel) {
 	}
 }
 
+// keyFields lists the fields of the data that the channel copies into an event's order key.
+func (c *Channel) keyFields() []string {
+	if c.Inbound == nil || c.Inbound.Key.Field == "" {
+		return c.KeyFrom
+	}
+	return append(slices.Clone(c.KeyFrom), c.Inbound.Key.Field)
+}
+
 // DefaultKeys hashes the keys of each new emitter whose transform they would bypass. It writes to the array of c.Emitters.
 func (c *Channel) DefaultKeys(stored *Channel) {
 	for i := range c.Emitters {
 		e := &c.Emitters[i]
-		if e.Keys == "" && e.Transform != "" && len(c.KeyFrom) > 0 && stored.emitterNamed(e.Name) == nil {
+		if e.Keys == "" && e.Transform != "" && len(c.keyFields()) > 0 && stored.emitterNamed(e.Name) == nil {
 			e.Keys = KeysHashed
 		}
 	}
@@ -66,7 +74,7 @@ type Bypass struct {
 // Cause describes the bypass.
 func (b Bypass) Cause() string {
 	if b.Redrive == "" {
-		return "the emitter has plain keys, so it sends the fields of key_from as partitionkey, whatever its transform leaves out"
+		return "the emitter has plain keys, so it sends the fields of key_from or inbound.key as partitionkey, whatever its transform leaves out"
 	}
 	return "the queue redrives the original event to " + b.Redrive + ", which does not have the same transform"
 }
@@ -87,8 +95,8 @@ func (c *Channel) bypasses(queues map[string]*Emitter) (all []Bypass) {
 		}
 
 		sendsKey := e.Webhook == nil || !e.Webhook.SendsPlainData()
-		if len(c.KeyFrom) > 0 && e.Keys == "" && sendsKey {
-			all = append(all, Bypass{Channel: c.Name, Emitter: e.Name, Settings: fmt.Sprintf("%q %q", e.Transform, c.KeyFrom)})
+		if len(c.keyFields()) > 0 && e.Keys == "" && sendsKey {
+			all = append(all, Bypass{Channel: c.Name, Emitter: e.Name, Settings: fmt.Sprintf("%q %q", e.Transform, c.keyFields())})
 		}
 
 		if e.Queue == nil || e.Queue.Redrive == "" || e.Accepts(WarningOriginalRedrive) {

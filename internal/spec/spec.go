@@ -188,7 +188,7 @@ type Emitter struct {
 	Transform string `json:"transform,omitempty" yaml:"transform"`
 
 	// Whether the destination gets [a hash in place of each order key](../guides/transform.md#leave-fields-out). It can't change later.
-	// Default: `hashed` if the emitter is created with a `transform` on a channel with `key_from`.
+	// Default: `hashed` if the emitter is created with a `transform` on a channel with `key_from` or `inbound.key.field`.
 	//
 	// An absent key means plain keys that nobody has asked for.
 	Keys string `json:"keys,omitempty" yaml:"keys" values:"hashed plain"`
