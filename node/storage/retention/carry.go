@@ -63,7 +63,7 @@ func (k *LogKeeper) carry(ctx context.Context) error {
 
 // carryRanges carries as much of the list as the budget allows, and returns the number of events moved.
 func (k *LogKeeper) carryRanges(ctx context.Context, list []fsm.Needed) (moved uint64, err error) {
-	g := &proposals{keeper: k}
+	g := &proposals{keeper: k, limit: k.carryBytes()}
 	for i := 0; i < len(list) && k.budget > 0 && err == nil; i++ {
 		err = k.carryRun(ctx, g, list[i])
 	}
@@ -77,6 +77,7 @@ type proposals struct {
 	keeper  *LogKeeper
 	running errgroup.Group
 	bytes   int // of the running commands
+	limit   int // of bytes
 	moved   atomic.Uint64
 }
 
@@ -92,7 +93,7 @@ func (g *proposals) addCarry(ctx context.Context, c command.Carry, bytes int) er
 	})
 }
 
-// add starts a command with events of the given size, and calls accepted if it takes effect. It waits once carryBytes are under way.
+// add starts a command with events of the given size, and calls accepted if it takes effect. It waits at the limit.
 func (g *proposals) add(ctx context.Context, c command.Command, bytes int, accepted func()) error {
 	g.running.Go(func() error {
 		status, err := g.keeper.propose(ctx, c)
@@ -103,7 +104,7 @@ func (g *proposals) add(ctx context.Context, c command.Command, bytes int, accep
 	})
 
 	g.bytes += bytes
-	if g.bytes < g.keeper.carryBytes() {
+	if g.bytes < g.limit {
 		return nil
 	}
 	return g.wait()

@@ -61,16 +61,16 @@ func (k *LogKeeper) shareFor(index uint64, since int64, stats wal.Stats) int64 {
 	_, all := k.Machine.Holdings()
 	space := max(int64(capacity(stats))-min(all.Needed, k.Log.SizeFrom(k.Machine.Floor())), 0)
 
-	// History must not keep a full log full, so only the smallest ones are copied then.
+	// A flood that fills the log is stopped by its quota, but a full disk has no space for more than the smallest histories.
 	mayCopy := space / copiedPart
-	if nearlyFull(stats) {
+	if stats.LowWater {
 		mayCopy = min(mayCopy, k.SegmentBytes)
 	}
 	return fairShare(k.Machine.HistorySizes(index, since), space/sharedPart, mayCopy)
 }
 
 // preserveStep preserves what a yield to index would take, and returns how far the yield may go. That is less than index if
-// the copies would need too much space before their originals are deleted. It is 0 if the leader should do the work.
+// the copies would need too much space before their originals are deleted. It is 0 if the yield must wait.
 func (k *LogKeeper) preserveStep(ctx context.Context, index uint64, stats wal.Stats) (uint64, error) {
 	if !k.Machine.Allows(command.KindPreserve) {
 		return index, nil
@@ -85,6 +85,11 @@ func (k *LogKeeper) preserveStep(ctx context.Context, index uint64, stats wal.St
 
 	free := int64(capacity(stats))/16*15 - stats.RetainedBytes
 	if step := min(max(free/2, k.SegmentBytes), maxBudget); bytes > step {
+		// Steps in a row would overfill the log, unless each waits until the one before has freed its segments.
+		if free <= 0 && k.retainsSegment(stats) {
+			return 0, nil
+		}
+
 		from := min(k.Machine.Horizon()+1, index)
 		index = from + uint64(sort.Search(int(index-from), func(n int) bool {
 			_, bytes := k.Machine.HistoryAtRisk(from+uint64(n), share, since)
@@ -129,7 +134,8 @@ func (k *LogKeeper) waitsForLeader(stats wal.Stats) bool {
 }
 
 func (k *LogKeeper) preserve(ctx context.Context, ranges []fsm.HistoryRange) error {
-	g := &proposals{keeper: k}
+	// A flood goes on while the yield waits for the copies, so more of them are under way at once than in a carry.
+	g := &proposals{keeper: k, limit: int(min(k.SegmentBytes, maxBudget/2))}
 	var err error
 	for i := 0; i < len(ranges) && err == nil; i++ {
 		err = k.preserveRange(ctx, g, ranges[i])

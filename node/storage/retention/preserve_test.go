@@ -186,6 +186,24 @@ func TestChannelsOfEqualSizeCopyNothing(t *testing.T) {
 	})
 }
 
+// A flood can fill the log faster than it is freed. Its own quota then stops it, and the others must not pay for that.
+func TestAFloodThatNearlyFillsTheLogShrinksNoShare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newFullLog(t, "busy", "quiet")
+		for range 40 {
+			l.write("quiet", 2<<10)
+		}
+		for !nearlyFull(l.Stats()) {
+			l.write("busy", 8<<10)
+		}
+
+		for l.keeper.short(l.Stats()) {
+			require.NoError(t, l.keeper.Round(t.Context()))
+		}
+		require.Len(t, shown(t, l.Bed, l.indexOf("quiet")), 40)
+	})
+}
+
 func TestExpiredHistoryIsNotCopied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newFullLog(t, "busy", "quiet")
