@@ -43,3 +43,21 @@ func TestOnlyTheSameContentIsAResendOfACancelledEvent(t *testing.T) {
 	require.Equal(t, command.Conflict, r.send("c", "K=b").Status)
 	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
 }
+
+func TestGoldenSnapshotWithACancelledIDRestoresForEver(t *testing.T) {
+	r := newHarness(t)
+	r.raiseLevel()
+	r.putChannel(channelOf("c", singlesEmitter("e")))
+	e := r.assignOwner(r.emitter("c", 0))
+	first := r.send("c", "K=a")
+
+	cancel := cancelOf(e, 1)
+	cancel.DedupKey = event.DedupKeyOf(event.HashKey{1}, e.ChannelIndex, "/s", "K")
+	r.apply(cancel)
+
+	restored := goldenSnapshot(t, "snapshot-cancelled-id.bin", r.m)
+	remembered, _ := restored.mu.names["c"].dedup.find(&cancel.DedupKey)
+	require.Equal(t, event.Position{Index: first.Index}, remembered.position)
+	require.True(t, remembered.cancelled)
+	require.False(t, remembered.invalid)
+}

@@ -122,7 +122,7 @@ func backfillAdvice(c *spec.Channel, e *spec.Emitter, from uint64) string {
 	if e.Delays() {
 		command += " --reschedule"
 	}
-	return "then send the earlier events with `" + command + "`"
+	return "then send the earlier events with `" + command + "`; give it the time of the emitter's creation as --until, or it repeats the later ones"
 }
 
 // writeChecked is writeSpec for a spec that has passed checkResults. Deliveries may have finished since, so if an emitter starts
