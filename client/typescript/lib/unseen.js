@@ -71,7 +71,9 @@ class Unseen {
     if (count <= 0) return undefined;
 
     const first = cause instanceof Error ? `; the first: ${cause.message}` : "";
-    return new Error(`close producer: ${count} events have failed, and nobody has looked at their results${first}`, { cause });
+    return new Error(`close producer: ${count} events have failed, and nobody has looked at their results${first}`, {
+      cause,
+    });
   }
 }
 
