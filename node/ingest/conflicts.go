@@ -106,9 +106,13 @@ func (c *Conflicts) prepare(m *fsm.Machine, ch fsm.ChannelInfo, sent, checked []
 func (c *Conflicts) resolve(m *fsm.Machine, ch fsm.ChannelInfo, p *prepared, i, reports int) {
 	e, identity := &p.events[i], &p.identities[i]
 
-	// Across a rise of the feature level, the same event has had two kinds of content hash. A second report rules that out.
 	hashKey, _ := m.HashKey()
 	first, known := m.RememberedContent(ch.Index, event.DedupKeyOf(hashKey, ch.Index, e.Source, e.ID))
+	if !known && c.reported[i].ofOwn < 0 {
+		return // the id has left the dedup window since the report, so the event is new
+	}
+
+	// Across a rise of the feature level, the same event has had two kinds of content hash. A second report rules that out.
 	if known && reports == 1 && (first == event.ContentHashOf(e) || event.SameContent(first, identity.Content)) {
 		identity.Content = first
 		return

@@ -244,3 +244,18 @@ func TestTheFirstWebhookWinsIfItsSenderOrChannelVouchesForTheID(t *testing.T) {
 		require.Zero(t, deliver(t, s, ch, `{"id":"a","try":2}`, "X-Topic", "t").Accepted)
 	}
 }
+
+// An exact resend of an event from level 1 is reported too, and only the remembered hash shows that it is no conflict.
+func TestAnEventIsNoConflictOnceItsIDIsForgottenBetweenTwoTries(t *testing.T) {
+	b := testbed.New(t)
+	b.Commit(command.Feature{Level: fsm.FeatureLevel})
+	ch := b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone})
+
+	conflicts := producerConflicts(&ch.Spec)
+	conflicts.Note(command.RequestResult{Index: 9, Dups: []command.Dup{{Of: event.Position{Index: 5}, Conflict: true}}})
+
+	events := []event.Event{testbed.Event("forgotten")}
+	again := conflicts.prepare(b.Machine, ch, events, events, nil)
+	require.Empty(t, again.kept)
+	require.Equal(t, events, again.events)
+}
