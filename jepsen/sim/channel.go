@@ -209,7 +209,7 @@ func (c channel) spec(p plan) []byte {
 			"secrets": []string{"${env:" + inboundSecret + "}"},
 			"hmac":    object{"header": "X-Signature"},
 			"id":      object{"header": "X-Id"},
-			"key":     object{"field": "/key"},
+			"key":     object{"header": "X-Key"}, // with a field, no emitter could gain a transform
 		}
 		s["type_from"] = "/type"
 	}

@@ -160,6 +160,7 @@ func sign(p workload.Payload, body []byte) http.Header {
 	return http.Header{
 		"Content-Type": {"application/json"},
 		"X-Id":         {p.ID()},
+		"X-Key":        {p.Key},
 		"X-Signature":  {hex.EncodeToString(mac.Sum(nil))},
 	}
 }
