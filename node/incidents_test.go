@@ -458,6 +458,7 @@ var troubles = []trouble{
 	{
 		name:     "the producer gives all events the same id",
 		begin:    inWorld(func(w *world) { w.shopReusesID = true }),
+		fix:      replayOrdersWithForce,
 		within:   failureNamedWithin,
 		kind:     "channel-rejecting",
 		severity: apitype.Critical,
@@ -482,9 +483,7 @@ var troubles = []trouble{
 		},
 		fix: func(p *pilot) {
 			restoreOrders(p)
-			for _, emitter := range []string{"billing", "large", "fulfil"} {
-				p.must("POST /v1/jobs", `{"channel":"orders","emitter":"`+emitter+`","kind":"dead_letters","force":true,"reason":"it is fixed"}`)
-			}
+			replayOrdersWithForce(p)
 		},
 		within:   failureNamedWithin,
 		kind:     "poison",
@@ -520,6 +519,14 @@ var troubles = []trouble{
 		severity: apitype.Warning,
 		says:     []string{"bucket", "behind"},
 	},
+}
+
+// replayOrdersWithForce sends the poison of the channel orders, including its kept conflicts.
+func replayOrdersWithForce(p *pilot) {
+	time.Sleep(10 * time.Second) // until the last requests have become poison at each emitter
+	for _, emitter := range []string{"billing", "large", "fulfil"} {
+		p.must("POST /v1/jobs", `{"channel":"orders","emitter":"`+emitter+`","kind":"dead_letters","force":true,"reason":"it is fixed"}`)
+	}
 }
 
 func describeFindings(all []apitype.Finding) (text string) {

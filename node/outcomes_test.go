@@ -48,6 +48,16 @@ func (tr trouble) withActor(change func(*world), interval time.Duration, act fun
 	return tr
 }
 
+// thenFix adds a step to the end of a trouble.
+func (tr trouble) thenFix(step func(*pilot)) trouble {
+	first := tr.fix
+	tr.fix = func(p *pilot) {
+		first(p)
+		step(p)
+	}
+	return tr
+}
+
 // workOnOneExport sends an event to the queue exports, and deletes all that wait there.
 func (p *pilot) workOnOneExport() {
 	p.must("POST /v1/channels/exports/events", `{}`)
@@ -81,7 +91,7 @@ var changesInOutcomes = []trouble{
 	}.withActor(func(*world) {}, 5*time.Second, func(ctx context.Context, p *pilot, round int) {
 		data := fmt.Sprintf(`{"cents":5000,"round":%d}`, round)
 		p.sendBatch(ctx, cloudEventOf("same", "order.paid", data)+","+cloudEventOf(fmt.Sprint(round), "order.paid", data))
-	}),
+	}).thenFix(replayOrdersWithForce),
 	trouble{
 		name:     "a producer sends everything twice",
 		within:   otherNamedWithin,

@@ -24,7 +24,7 @@ func (a *app) dlqDiscardCommand() *cobra.Command {
 
 With CHANNEL/EMITTER and event ids, the command also takes waiting events, and single events of a parked batch, while the
 emitter is paused. Without a pause, discarding a parked event sends the events behind it, so the command asks for confirmation
-if there are any. To discard all events of a key, use "penstock emitter purge --event-key".
+if there are any. To discard all events of a key, use "penstock emitter purge" with --event-key.
 
 Without event ids, the command counts the matching events and asks for confirmation, or requires --yes in a script.
 Events that fail after the count are kept, and so are parked events unless you pass --state parked.`,

@@ -82,7 +82,7 @@ func keptKeyWarning(e *fsm.EmitterInfo) string {
 		return warning
 	}
 	return warning + "; if it is being retried and its other events may go too, find its id with `penstock dlq list " +
-		e.Channel + "/" + e.Emitter + " --state retrying --event-key KEY`, and pass that to `penstock dlq discard --id`"
+		e.Channel + "/" + e.Emitter + " --state retrying --event-key KEY`, and pass that to `penstock dlq discard --id ID --reason TEXT`"
 }
 
 // pendingUpTo counts the pending events up to last. It subtracts the later ones, of which there are few.

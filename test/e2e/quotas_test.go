@@ -189,12 +189,12 @@ func TestOperatorsFillOnlyTheirQuotaOfTheAuditTrail(t *testing.T) {
 		return roundTrip(t, req)
 	}
 
-	// A replay of poison without force changes nothing, but leaves a record with all its ids.
-	replay := fmt.Appendf(nil, `{"reason":%q,"ids":[%s%s]}`, strings.Repeat("x", 1000), id, strings.Repeat(`,"`+strings.Repeat("f", 64)+`"`, 49))
+	// The replay fails because nothing listens at the destination, but leaves a record with all its ids.
+	replay := fmt.Appendf(nil, `{"reason":%q,"force":true,"ids":[%s%s]}`, strings.Repeat("x", 1000), id, strings.Repeat(`,"`+strings.Repeat("f", 64)+`"`, 49))
 	for _, name := range []string{"eve", "mallory"} {
 		for status = 0; status != 429; {
 			status, response = as(name, "POST", "/v1/dlq/replay", replay)
-			require.NotEqual(t, 400, status, response)
+			require.True(t, status == 429 || strings.Contains(response, `"intent"`), "%d left no record: %s", status, response)
 		}
 		require.Contains(t, response, "the account of "+name+" has reached its quota of the audit trail")
 	}
