@@ -1,7 +1,7 @@
 # Installs and builds the programs that tests, checks and benchmarks need. The Makefile includes this file.
 #
 # Debian's packages are installed system-wide, which needs root. Everything else goes to bin/, at a pinned version, and
-# needs Maven, npm and micromamba. A program that is there already costs no time.
+# needs Python 3.15, Node.js 26, Maven and micromamba. A program that is there already costs no time.
 
 APT_INSTALL := tools/apt-install.sh
 INSTALL     := tools/servers/install.sh
@@ -40,23 +40,17 @@ postgresql-deps:
 # The example receivers are tested against PostgreSQL.
 receiver-deps: postgresql-deps bin/node_modules
 	@$(APT_INSTALL) python3-psycopg2
-	@command -v node >/dev/null || $(APT_INSTALL) nodejs
 
 # The clients in Python and TypeScript are installed as a user would. Their verifiers run in one web framework each.
 client-deps:
-	@$(APT_INSTALL) python3-venv python3-pytest
-	@{ command -v node && command -v npm; } >/dev/null || $(APT_INSTALL) nodejs npm
-	@$(INSTALL) esbuild fastify flask
+	@$(INSTALL) esbuild fastify flask pytest
 
 # The formatters of those two clients. Prettier also formats the style sheets and the script of the console.
 format-deps:
-	@$(APT_INSTALL) python3-venv
 	@$(INSTALL) ruff prettier
 
 # The linters and type checkers of tools/lint/run.sh.
 lint-deps:
-	@$(APT_INSTALL) python3-venv
-	@{ command -v node && command -v npm; } >/dev/null || $(APT_INSTALL) nodejs npm
 	@$(INSTALL) ruff eslint shellcheck mypy typescript
 
 # The example plugin in Python is tested directly, in an image, and under systemd.
@@ -72,7 +66,7 @@ console-deps:
 
 # One SQS client for each dialect: Debian's boto3 speaks Query, and the pinned one JSON.
 queue-deps:
-	@$(APT_INSTALL) python3-venv python3-boto3
+	@$(APT_INSTALL) python3-boto3
 	@$(INSTALL) boto3
 
 # Programs of docs/guides/tools.md and sign-in.md, age for backups, and jq, with which transforms are compared.
@@ -81,12 +75,11 @@ tools-deps:
 
 # The official verifiers of GitHub's, Stripe's and Shopify's webhooks.
 scheme-deps:
-	@{ command -v node && command -v npm; } >/dev/null || $(APT_INSTALL) nodejs npm
 	@$(INSTALL) octokit-webhooks stripe shopify-api
 
 # A generator of clients, a program that makes requests from the OpenAPI document, and the offsets table for those.
 openapi-deps:
-	@$(APT_INSTALL) iproute2 python3-venv
+	@$(APT_INSTALL) iproute2
 	@$(INSTALL) schemathesis openapi-python-client dynalite
 
 site-deps:
@@ -114,8 +107,7 @@ release-deps:
 	@{ command -v rpmbuild && command -v jq && [ -r $(CA_CERTIFICATES) ]; } >/dev/null || $(APT_INSTALL) rpm jq ca-certificates
 
 library-deps:
-	@$(APT_INSTALL) python3-venv jq
-	@command -v npm >/dev/null || $(APT_INSTALL) nodejs npm
+	@$(APT_INSTALL) jq
 	@$(INSTALL) flit
 
 publish-deps:
@@ -137,10 +129,10 @@ bin/govulncheck:
 
 # An S3 server that honours conditional writes under concurrency.
 bin/versitygw:
-	GOBIN=$(CURDIR)/bin $(COMPILE) install github.com/versity/versitygw/cmd/versitygw@v1.8.0
+	GOBIN=$(CURDIR)/bin $(COMPILE) install github.com/versity/versitygw/cmd/versitygw@v1.12.0
 
 bin/nats-server:
-	GOBIN=$(CURDIR)/bin $(COMPILE) install github.com/nats-io/nats-server/v2@v2.15.3
+	GOBIN=$(CURDIR)/bin $(COMPILE) install github.com/nats-io/nats-server/v2@v2.15.4
 
 bin/oapi-codegen:
 	GOBIN=$(CURDIR)/bin $(COMPILE) install github.com/oapi-codegen/oapi-codegen/v2/cmd/oapi-codegen@v2.9.0

@@ -167,6 +167,6 @@ func TestEachLibraryCancelsAtARealCluster(t *testing.T) {
 	example := regexp.MustCompile("(?s)```python\n(.*?)```").FindSubmatch(guide)
 	require.NotNil(t, example)
 	program := strings.ReplaceAll(string(example[1]), "127.0.0.1:7070", c.Addresses()[0])
-	out := bash(t, repository(t), fmt.Sprintf("PYTHONPATH=client/python /usr/bin/python3 -B - <<'END'\n%sEND", program))
+	out := bash(t, repository(t), fmt.Sprintf("PYTHONPATH=client/python python3 -B - <<'END'\n%sEND", program))
 	require.Contains(t, out, "'reminder': 'cancelled'")
 }

@@ -107,8 +107,8 @@ const patience = 2 * time.Minute
 // languages has the command of each driver. Node's small heap makes it collect garbage as early as the others.
 var languages = map[string][]string{
 	"go":         {os.Args[0], goDriverArgument},
-	"python":     {"env", "PYTHONPATH=../../client/python", "/usr/bin/python3", "-B", "testdata/driver.py"},
-	"asyncio":    {"env", "PYTHONPATH=../../client/python", "/usr/bin/python3", "-B", "testdata/driver.py", "asyncio"},
+	"python":     {"env", "PYTHONPATH=../../client/python", "python3", "-B", "testdata/driver.py"},
+	"asyncio":    {"env", "PYTHONPATH=../../client/python", "python3", "-B", "testdata/driver.py", "asyncio"},
 	"typescript": {"node", "--expose-gc", "--max-semi-space-size=2", "--max-old-space-size=64", "testdata/driver.js"},
 }
 

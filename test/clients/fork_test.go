@@ -24,7 +24,7 @@ func TestAForkedPythonProducerSendsOnlyItsOwnEventsOnItsOwnConnection(t *testing
 			c.commit()
 		})
 
-		bash(t, ".", fmt.Sprintf("ADDRESS=%s PYTHONPATH=../../client/python /usr/bin/python3 -B testdata/fork.py %s", s.addresses[0], fork))
+		bash(t, ".", fmt.Sprintf("ADDRESS=%s PYTHONPATH=../../client/python python3 -B testdata/fork.py %s", s.addresses[0], fork))
 
 		// The parent sends two events, and each of its two children sends five.
 		_, stored := s.seen()
@@ -39,7 +39,7 @@ func TestAPythonWorkerSendsItsBufferAtExitWithEveryStartMethod(t *testing.T) {
 	inParallel(t, func(t *testing.T, method string) {
 		s := newScripted(t, 1, func(c *call) { c.commit() })
 
-		bash(t, ".", fmt.Sprintf("ADDRESS=%s PYTHONPATH=../../client/python /usr/bin/python3 -B testdata/worker.py %s", s.addresses[0], method))
+		bash(t, ".", fmt.Sprintf("ADDRESS=%s PYTHONPATH=../../client/python python3 -B testdata/worker.py %s", s.addresses[0], method))
 
 		_, stored := s.seen()
 		require.Len(t, stored, 5)

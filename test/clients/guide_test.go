@@ -69,7 +69,7 @@ func TestTheFirstExamplesOfTheGuideRunFromAFreshInstall(t *testing.T) {
 	projects := map[string]struct{ create, file, run string }{
 		"go": {"go mod init example.com/shop", "main.go",
 			`test "$(go list -m -f '{{.Path}}' all | xargs)" = "example.com/shop ` + clientPath + `"; go run .`},
-		"python":     {"/usr/bin/python3 -m venv venv; . venv/bin/activate", "main.py", "python main.py"},
+		"python":     {"python3 -m venv venv; . venv/bin/activate", "main.py", "python main.py"},
 		"typescript": {"echo {} > package.json", "main.mjs", "node main.mjs"},
 	}
 
@@ -89,7 +89,7 @@ func TestTheFirstExamplesOfTheGuideRunFromAFreshInstall(t *testing.T) {
 
 	asyncio := regexp.MustCompile("(?s)```python\n(import asyncio.*?)```").FindStringSubmatch(guide)
 	require.NotNil(t, asyncio)
-	require.Contains(t, bash(t, repository(t), "PYTHONPATH=client/python /usr/bin/python3 -B - <<'END'\n"+asyncio[1]+"END"), "committed at")
+	require.Contains(t, bash(t, repository(t), "PYTHONPATH=client/python python3 -B - <<'END'\n"+asyncio[1]+"END"), "committed at")
 }
 
 func TestThePackagesHaveTheVersionOfPenstock(t *testing.T) {

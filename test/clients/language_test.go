@@ -21,7 +21,7 @@ import (
 func TestTheLibrariesSurviveTheTrapsOfTheirLanguages(t *testing.T) {
 	systems.Only(t)
 	scripts := map[string]string{
-		"python":     "PYTHONPATH=../../client/python /usr/bin/python3 -B testdata/traps.py",
+		"python":     "PYTHONPATH=../../client/python python3 -B testdata/traps.py",
 		"typescript": "node testdata/traps.js",
 	}
 
@@ -66,7 +66,7 @@ for (let n = 0; n < 100; n++) shop.enqueue({ type: "t" });
 
 	slow := func(c *call) { time.Sleep(200 * time.Millisecond); c.commit() }
 	away := func(c *call) { c.reject(apitype.Problem{Status: 503, Type: apitype.KindNoLeader}) }
-	inPython := func(program string) []string { return []string{"/usr/bin/python3", "-B", "-c", python + program} }
+	inPython := func(program string) []string { return []string{"python3", "-B", "-c", python + program} }
 
 	for name, test := range map[string]struct {
 		command []string

@@ -32,7 +32,7 @@ func TestTestingGuideRunsAsPrinted(t *testing.T) {
 	setup := strings.NewReplacer("make -C", "make -n -C", "$PENSTOCK_CHECKOUT/bin:", "").Replace(strings.Join(blocks(page, "bash"), ""))
 
 	for language, command := range map[string]string{
-		"pytest": `PYTHONPATH=$PENSTOCK_CHECKOUT/client/python /usr/bin/python3 -B -m pytest -s`,
+		"pytest": `PYTHONPATH=$PENSTOCK_CHECKOUT/client/python $PENSTOCK_CHECKOUT/bin/servers/pytest/bin/python -B -m pytest -s`,
 		"node":   `mkdir node_modules; ln -s "$PENSTOCK_CHECKOUT/client/typescript" node_modules/penstock; node --test`,
 		"go": `go mod init shop
 go mod edit -require penstock/client@v0.0.0 -replace "penstock/client=$PENSTOCK_CHECKOUT/client"

@@ -56,7 +56,7 @@ check() {
 }
 
 echo "ruff check"
-check "$servers/ruff/bin/ruff" check --quiet --no-cache --isolated --target-version py311 < <(covered ruff "${python[@]}")
+check "$servers/ruff/bin/ruff" check --quiet --no-cache --isolated --target-version py315 < <(covered ruff "${python[@]}")
 
 echo "eslint"
 check env NODE_PATH="$servers/eslint/node_modules" "$servers/eslint/node_modules/.bin/eslint" \
@@ -75,12 +75,12 @@ while IFS= read -r folder; do
 done < <(xargs -d '\n' dirname <<<"$typed" | sort -u)
 
 echo "tsc"
-tsc=("$servers/typescript/node_modules/.bin/tsc" --noEmit --strict --allowJs --checkJs --target es2022 --module node16)
+tsc=("$servers/typescript/node_modules/.bin/tsc" --noEmit --strict --allowJs --checkJs --target es2025 --module nodenext)
 typed=$(covered tsc "${javascript[@]}" | without_tests)
 in_browser='^(node/console|tools/site)/'
-check "${tsc[@]}" --lib es2022 --typeRoots "$servers/typescript/node_modules/@types" --types node \
+check "${tsc[@]}" --lib es2025 --typeRoots "$servers/typescript/node_modules/@types" --types node \
 	< <(grep -vE "$in_browser" <<<"$typed")
-check "${tsc[@]}" --lib es2022,dom,dom.iterable < <(grep -E "$in_browser" <<<"$typed")
+check "${tsc[@]}" --lib es2025,dom,dom.iterable < <(grep -E "$in_browser" <<<"$typed")
 
 # An exemption must not outlive its file, or a new file with that name would inherit it.
 while read -r tool file; do

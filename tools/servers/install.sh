@@ -11,15 +11,15 @@ declare -A versions=(
 	[pgbouncer]=debian
 	[seaweedfs]=4.18
 	[dynalite]=4.0.0
-	[oidc-provider]=9.13.3
+	[oidc-provider]=9.17.0
 	[helm]=4.2.0
 	[jq]=1.8.2
 	[mdbook]=0.5.2
 	[actionlint]=1.7.12
 	[crane]=0.21.6
-	[flit]=3.12.0
+	[flit]=4.2.0
 	[gh]=2.102.0
-	[axe-core]=4.14.1
+	[axe-core]=4.14.2
 	[nginx]=debian
 	[alertmanager]=debian
 	[syslog-ng]=debian
@@ -28,28 +28,29 @@ declare -A versions=(
 	[age]=debian
 	[schemathesis]=4.32.5
 	[openapi-python-client]=0.29.1
-	[typescript]=5.9.3
-	[esbuild]=0.25.10
-	[boto3]=1.45.8
+	[typescript]=7.1.2
+	[esbuild]=0.28.2
+	[boto3]=1.45.14
 	[awscli]=1.46.3
-	[sqs-js]=3.1193.0
+	[sqs-js]=3.1197.0
 	[sqs-java]=2.59.7
 	[gocloud]=0.49.0
 	[opentofu]=1.11.5
 	[ruff]=0.17.8
 	[prettier]=3.10.3
-	[mypy]=1.18.2
-	[eslint]=9.39.5
+	[mypy]=2.5.0
+	[eslint]=10.17.0
 	[shellcheck]=0.11.0
 	[express]=5.3.0
 	[fastify]=5.12.10
-	[hono]=4.13.28
-	[octokit-webhooks]=14.2.0
-	[shopify-api]=13.1.0
-	[stripe]=23.2.0
+	[hono]=5.0.9
+	[octokit-webhooks]=14.4.0
+	[shopify-api]=15.2.0
+	[stripe]=23.4.0
+	[pytest]=9.2.0
 	[flask]=3.1.3
-	[fastapi]=0.169.1
-	[django]=5.2.20
+	[fastapi]=0.171.0
+	[django]=6.1.4
 	[kubernetes-1.34]=1.34.3
 	[kubernetes-1.30]=1.30.3
 )
@@ -67,7 +68,8 @@ from_conda() {
 }
 
 from_pypi() {
-	/usr/bin/python3 -m venv "$dir"
+	need python3 "https://www.python.org/downloads/"
+	python3 -m venv "$dir"
 	"$dir/bin/pip" install --quiet "$@"
 }
 
@@ -118,7 +120,7 @@ fetch() {
 			org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies
 		;;
 	sqs-js)
-		need npm "apt-get install npm"
+		need npm "https://nodejs.org/en/download"
 		npm install --silent --no-package-lock --prefix "$dir" "@aws-sdk/client-sqs@$version"
 		;;
 	gocloud) gocloud_suite ;;
@@ -143,32 +145,32 @@ fetch() {
 	collectd) update_lists; from_debian $(with_libraries collectd-core) libyajl2 ;;
 	age) from_debian age ;;
 	tinyproxy) from_debian tinyproxy-bin ;;
-	boto3 | awscli | mypy | ruff | schemathesis | openapi-python-client | flask | django) from_pypi "$name==$version" ;;
-	fastapi) from_pypi "fastapi==$version" uvicorn==0.58.0 ;;
+	boto3 | awscli | mypy | ruff | schemathesis | openapi-python-client | pytest | flask | django) from_pypi "$name==$version" ;;
+	fastapi) from_pypi "fastapi==$version" uvicorn==0.59.1 ;;
 	flit) from_pypi "flit==$version" "flit_core==$version" ;;
 	typescript)
-		need npm "apt-get install npm"
-		npm install --silent --no-package-lock --prefix "$dir" "typescript@$version" @types/node@18.19.130
+		need npm "https://nodejs.org/en/download"
+		npm install --silent --no-package-lock --prefix "$dir" "typescript@$version" @types/node@26.6.13
 		;;
-	eslint) # version 10 needs a newer Node than Debian 12 has
-		need npm "apt-get install npm"
-		npm install --silent --no-package-lock --prefix "$dir" "eslint@$version" "@eslint/js@$version" \
-			globals@17.14.0 typescript-eslint@8.79.0 "typescript@${versions[typescript]}"
+	eslint) # typescript-eslint needs the API of TypeScript 6
+		need npm "https://nodejs.org/en/download"
+		npm install --silent --no-package-lock --prefix "$dir" "eslint@$version" @eslint/js@10.0.1 \
+			globals@17.16.0 typescript-eslint@8.80.0 typescript@6.0.3
 		;;
 	hono)
-		need npm "apt-get install npm"
-		npm install --silent --no-package-lock --prefix "$dir" "hono@$version" @hono/node-server@1.19.20
+		need npm "https://nodejs.org/en/download"
+		npm install --silent --no-package-lock --prefix "$dir" "hono@$version" @hono/node-server@2.2.0
 		;;
 	shopify-api)
-		need npm "apt-get install npm"
+		need npm "https://nodejs.org/en/download"
 		npm install --silent --no-package-lock --prefix "$dir" "@shopify/shopify-api@$version"
 		;;
 	octokit-webhooks)
-		need npm "apt-get install npm"
+		need npm "https://nodejs.org/en/download"
 		npm install --silent --no-package-lock --prefix "$dir" "@octokit/webhooks@$version"
 		;;
 	dynalite | oidc-provider | axe-core | esbuild | express | fastify | stripe | prettier)
-		need npm "apt-get install npm"
+		need npm "https://nodejs.org/en/download"
 		npm install --silent --no-package-lock --prefix "$dir" "$name@$version"
 		;;
 	esac

@@ -56,7 +56,7 @@ class BaseProducer:
         # numbers the child may have reused by then.
         self._senders = {current_process(): self._new_sender()}
 
-        # Start now, because the first event may come from an atexit handler, where Python 3.12 cannot start threads.
+        # Start now, because the first event may come from an atexit handler, where Python cannot start threads.
         self._sender.start()
 
     @property

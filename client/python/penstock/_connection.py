@@ -300,7 +300,7 @@ def _node_problem(text: bytes) -> dict[str, Any]:
     try:
         fields: dict[str, Any] = json.loads(text)
         return fields if fields["type"].startswith(_PROBLEM_PREFIX) else {}
-    except (ValueError, LookupError, TypeError, AttributeError):
+    except ValueError, LookupError, TypeError, AttributeError:
         return {}
 
 

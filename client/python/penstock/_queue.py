@@ -40,7 +40,7 @@ class Pending:
     started: bool = False  # the future can no longer be cancelled
     sending: bool = False  # the event is part of the request in flight
     unknown_since: float = math.inf  # the start of its first request with an unknown outcome
-    caller: "threading.Lock | None" = None  # held while a call of send waits for the outcome
+    caller: threading.Lock | None = None  # held while a call of send waits for the outcome
 
     @contextlib.contextmanager
     def awaited(self) -> Iterator[None]:

@@ -74,7 +74,7 @@ class Route:
     def current(self) -> Address:
         return self._addresses[self._at]
 
-    def copy(self) -> "Route":
+    def copy(self) -> Route:
         """Returns an independent route that begins at the same address."""
         other = copy.copy(self)
         other._addresses = [copy.copy(address) for address in self._addresses]

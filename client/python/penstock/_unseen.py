@@ -13,7 +13,7 @@ class Unseen:
         self._count = 0
         self._examples: dict[Watch, BaseException] = {}
 
-    def fail(self, watch: "Watch", error: BaseException) -> None:
+    def fail(self, watch: Watch, error: BaseException) -> None:
         with self._lock:
             if watch.seen or watch.counted:
                 return
@@ -22,7 +22,7 @@ class Unseen:
             if len(self._examples) < _MAX_EXAMPLES:
                 self._examples[watch] = error
 
-    def look(self, watch: "Watch") -> None:
+    def look(self, watch: Watch) -> None:
         with self._lock:
             watch.seen = True
             if watch.counted:

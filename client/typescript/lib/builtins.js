@@ -1,7 +1,7 @@
 // Loads the modules of Node.js that the library uses.
 //
 // A bundle in ES module format cannot call require, so we prefer process.getBuiltinModule, and fall back to require only
-// in runtimes that lack it, such as Node.js 18. The names are literals because bundlers warn about computed ones.
+// in runtimes that lack it, such as Deno 2.0. The names are literals because bundlers warn about computed ones.
 "use strict";
 
 /** @type {{ getBuiltinModule?: (name: string) => never }} */

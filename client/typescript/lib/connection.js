@@ -117,7 +117,6 @@ class Connection {
     const headers = { "content-type": endpoint.contentType, ...this.#headers };
     const options = { method: "POST", headers, agent: this.#agentFor(address) };
 
-    // The path must be part of the URL, because https.request in Node.js 18.20 ignores the path option next to a URL.
     const request = (secure ? https : http).request(address.origin + this.#path + endpoint.path, options);
 
     // From here on, assume that the node may commit the request, unless we see that there is no connection yet. The lack
@@ -259,4 +258,4 @@ function parse(text) {
   }
 }
 
-module.exports = { Connection };
+exports.Connection = Connection;

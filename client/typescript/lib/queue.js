@@ -185,4 +185,5 @@ class Queue {
   }
 }
 
-module.exports = { Pending, Queue };
+exports.Pending = Pending;
+exports.Queue = Queue;

@@ -131,4 +131,5 @@ function concernsOneNode(status) {
   return status === 408 || status === 503 || status === 507;
 }
 
-module.exports = { Route, concernsOneNode };
+exports.Route = Route;
+exports.concernsOneNode = concernsOneNode;

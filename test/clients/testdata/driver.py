@@ -12,12 +12,11 @@ import sys
 import tracemalloc
 from concurrent.futures import Future
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import Any
 
 import penstock
 
 Fields = dict[str, Any]
-P = TypeVar("P", penstock.Producer, penstock.AsyncProducer)
 
 
 def report(kind: str, **fields: Any) -> None:
@@ -37,7 +36,7 @@ def seconds(c: Fields, name: str = "timeout_ms") -> float | None:
     return c[name] / 1000 if name in c else None
 
 
-def open_producer(kind: type[P], c: Fields) -> P:
+def open_producer[P: (penstock.Producer, penstock.AsyncProducer)](kind: type[P], c: Fields) -> P:
     options = given(
         tls=ssl.create_default_context(cadata=c["ca"]) if "ca" in c else None,
         max_events=c.get("max_events"),
