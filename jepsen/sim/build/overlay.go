@@ -6,12 +6,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 )
 
 // goRelease is the release whose runtime the hooks were written for. Before you raise it, check that a few seeds still
 // repeat with -runs, because a new runtime can have new sources of randomness.
-const goRelease = "go1.26"
+const goRelease = "go1.27"
 
 // These files become part of the package runtime. They have the functions that the hooks call.
 var (
@@ -37,8 +38,21 @@ import (
 
 //go:linkname hashKey
 func hashKey(typ *abi.MapType, key unsafe.Pointer, seed uintptr) uintptr
+
+// fixedHashKeys counts the words that have replaced the process's random hash key.
+var fixedHashKeys uint64
+
+func fixedHashKey() uint64 {
+	fixedHashKeys++
+	return fixedHashKeys * 0x9e3779b97f4a7c15
+}
 `
 )
+
+// The fast paths for keys of one word, which include pointers, hash the key themselves. They call hashKey too.
+var wordHashCall = regexp.MustCompile(`memHash(32|64)(AES|Fallback)\(.*, m\.seed\)`)
+
+const wordHashKeyCall = hashKeyCall + "abi.NoEscape(unsafe.Pointer(&key)), m.seed)"
 
 // hook inserts code into a file of the runtime, after a text that must occur exactly once. The code stays on the same line,
 // so that the line numbers in a stack trace still match the toolchain's source.
@@ -46,7 +60,8 @@ type hook struct{ file, after, code string }
 
 var hooks = []hook{
 	// Maps hash their keys in the same way in every process.
-	{"alg.go", "\tkey[i] = bootstrapRand()", "; key[i] = splitMix64(uint64(i + 1))"},
+	{mapsDir + "runtime_alg.go", "\thashkey[i] = uintptr(bootstrapRand())", "; hashkey[i] = uintptr(fixedHashKey())"},
+	{mapsDir + "runtime_alg.go", "\tkey[i] = bootstrapRand()", "; key[i] = fixedHashKey()"},
 
 	// Addresses decide in which of a map's tables a key is, so a map keeps to one table for up to 7,168 keys instead of 896.
 	{mapsDir + "table.go", "const maxTableCapacity = 1024", " * 8"},
@@ -55,7 +70,7 @@ var hooks = []hook{
 	// Packages are initialized before the seed is known, so the numbers that they draw, as for their maps, are constant.
 	{"rand.go", "func rand() uint64 {", " if inFixedBubble() { return fixedSchedule.values.next() };" +
 		" if initializingPackages() { return fixedSchedule.initial.next() }"},
-	{"proc.go", "\tclose(main_init_done)", "; fixedSchedule.initialized = true"},
+	{"proc.go", "\tclose(mainInitDoneChan)", "; fixedSchedule.initialized = true"},
 	{"select.go", "j := cheaprandn(uint32(norder + 1))", "; if inFixedBubble() { j = uint32(fixedSchedule.order.next() % uint64(norder+1)) }"},
 	{"time.go", "t.rand = cheaprand()", "; if inFixedBubble() { t.rand = uint32(fixedSchedule.order.next()) }"},
 
@@ -133,14 +148,24 @@ func redirectHashing(dir string) (map[string]string, error) {
 			return nil, fmt.Errorf("read the runtime: %w", err)
 		}
 
-		// A map would lose keys if one of its operations went on using the other hash.
 		changed := strings.ReplaceAll(string(source), hasherCall, hashKeyCall)
-		if strings.Contains(changed, ".Hasher(") {
-			return nil, fmt.Errorf("%s hashes a key in another way than by %q", path, hasherCall)
+		changed = wordHashCall.ReplaceAllLiteralString(changed, wordHashKeyCall)
+
+		// A map would lose keys if one of its operations went on using the other hash.
+		for line := range strings.Lines(changed) {
+			if bypassesHashKey(line) {
+				return nil, fmt.Errorf("%s hashes a key in another way than the known ones: %s", path, strings.TrimSpace(line))
+			}
 		}
 		if changed != string(source) {
 			files[path] = changed
 		}
 	}
 	return files, nil
+}
+
+// bypassesHashKey reports whether a line passes a map's seed to another function than hashKey. That is harmless for a
+// string, whose hash hashKey leaves as it is.
+func bypassesHashKey(line string) bool {
+	return strings.Contains(line, ", m.seed") && !strings.Contains(line, hashKeyCall) && !strings.Contains(line, "StringData(key)")
 }

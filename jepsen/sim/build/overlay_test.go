@@ -74,12 +74,14 @@ func TestTheOverlayIsRefusedIfAHookHasLostItsPlace(t *testing.T) {
 }
 
 func TestTheOverlayIsRefusedIfAMapHashesAKeyInAnotherWay(t *testing.T) {
-	tools, dir := fakeToolchain(t)
-	require.NoError(t, os.WriteFile(filepath.Join(dir, mapsDir, "map.go"), []byte("hash := m.typ().Hasher(key, m.seed)"), 0o644))
+	for _, line := range []string{"hash := m.typ().Hasher(key, m.seed)", "hash = memHash128AES(key, m.seed)"} {
+		tools, dir := fakeToolchain(t)
+		require.NoError(t, os.WriteFile(filepath.Join(dir, mapsDir, "map.go"), []byte(line), 0o644))
 
-	_, err := patchRuntime(tools)
+		_, err := patchRuntime(tools)
 
-	require.ErrorContains(t, err, "hashes a key in another way")
+		require.ErrorContains(t, err, "hashes a key in another way")
+	}
 }
 
 func TestTheChangedRuntimeMakesTheSameChoicesInEveryProcess(t *testing.T) {
