@@ -74,7 +74,7 @@ func unknown(r Reason, err error) *ProposeError {
 	return &ProposeError{Outcome: Unknown, Reason: r, Err: err}
 }
 
-// classifyApply maps the result of raft.Apply to an outcome, based on the source of raft v1.7.3. The outcome is only
+// classifyApply maps the result of raft.Apply to an outcome, based on the source of raft v1.8.0. The outcome is only
 // certain for errors that are returned before dispatchLogs touches the log:
 //
 //	ErrEnqueueTimeout                never reached Raft's main loop

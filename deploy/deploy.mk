@@ -26,8 +26,8 @@ DIST      ?= dist
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/arm64
 
 # Releases are built with this Go, which the go command downloads. go.mod does not name it, so that every other target
-# works with any Go 1.26. Raise it when "make vulncheck" reports the standard library.
-RELEASE_GO ?= go1.26.12
+# works with any Go 1.27. Raise it when "make vulncheck" reports the standard library.
+RELEASE_GO ?= go1.27.5
 release_toolchain = $(or $(shell GOTOOLCHAIN=$(RELEASE_GO) $(GO) version >/dev/null && echo $(RELEASE_GO)), \
 	$(error $(RELEASE_GO) is not available; RELEASE_GO=local uses your own Go, which may have known advisories))
 

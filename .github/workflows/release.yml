@@ -26,7 +26,7 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
-    container: golang:1.26-bookworm # a rebuild needs the same dpkg and rpm
+    container: golang:1.27-bookworm # a rebuild needs the same dpkg and rpm
     # Any job of this run can replace an artifact under its name, so the jobs that publish fetch it by its id.
     outputs:
       artifact-id: ${{ steps.upload.outputs.artifact-id }}
@@ -51,7 +51,7 @@ jobs:
     needs: test # the site is deployed by the name of its artifact, which a running test could replace
     runs-on: ubuntu-24.04
     timeout-minutes: 20
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     steps:
       - uses: actions/checkout@v7
         with:
@@ -160,7 +160,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v7
         with:
-          node-version: 24 # trusted publishing needs npm 11.5.1
+          node-version: 26
       - uses: actions/download-artifact@v8
         with:
           artifact-ids: ${{ needs.build.outputs.artifact-id }}

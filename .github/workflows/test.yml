@@ -32,7 +32,7 @@ jobs:
     timeout-minutes: 90
     # The tests need Debian 12 and root, and some of them create namespaces, mounts and loop devices.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init
       volumes: ["/dev:/dev"]
     env:

@@ -200,6 +200,7 @@ To try Penstock on this machine, run "penstock dev --demo".`,
 
 	a.addCommands(root)
 	acceptDays(root)
+	useShortSwitches(root)
 	return root
 }
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // The help lists commands in the order in which they are added, so that the common ones come first.
@@ -65,6 +66,25 @@ var synonyms = map[string]map[string]string{
 	"emitter": {"describe": "show", "get": "show", "redrive": "move"},
 	"dlq":     {"redrive": "replay", "retry": "replay", "purge": "discard", "delete": "discard"},
 	"offsets": {"reset": "`penstock replay CHANNEL/EMITTER --since 1h`"},
+}
+
+// useShortSwitches makes the help of every command say "--yes" where pflag would say "--yes[=true|false]".
+func useShortSwitches(root *cobra.Command) {
+	usage := root.UsageFunc()
+	root.SetUsageFunc(func(cmd *cobra.Command) error {
+		shortenSwitches(cmd.LocalFlags())
+		shortenSwitches(cmd.InheritedFlags())
+		return usage(cmd)
+	})
+}
+
+// shortenSwitches hides the method IsBoolFlag, by which pflag decides to list a flag's two values.
+func shortenSwitches(flags *pflag.FlagSet) {
+	flags.VisitAll(func(f *pflag.Flag) {
+		if f.Value.Type() == "bool" {
+			f.Value = struct{ pflag.Value }{f.Value}
+		}
+	})
 }
 
 // queueHintCommand is a hidden "queue" command that points SQS users to the right commands. It always fails, so that no script

@@ -13,6 +13,14 @@ func TestHelpBeginsWithEverydayCommandsAndEndsWithTools(t *testing.T) {
 	require.Regexp(t, `(?s)Everyday commands:\n  status .*Tools:.*bench`, out)
 }
 
+func TestHelpListsASwitchWithoutAValue(t *testing.T) {
+	_, out, _ := cli(t, nil, "", "channel", "apply", "--help")
+
+	require.Contains(t, out, "-y, --yes  ")
+	require.NotContains(t, out, "true|false")
+	require.NotContains(t, out, "default false")
+}
+
 func TestQueuePointsToTheEmitterCommands(t *testing.T) {
 	code, _, errs := cli(t, nil, "", "queue", "purge", "jobs", "--yes")
 	require.Equal(t, exitUsage, code)

@@ -51,6 +51,7 @@ func documented(parent *cobra.Command) (commands []*cobra.Command) {
 // describeCommand keeps the help in a block, because it is laid out for a terminal.
 func describeCommand(b *strings.Builder, c *cobra.Command, level string) {
 	fmt.Fprintf(b, "\n%s %s\n\n%s.\n", level, c.CommandPath(), c.Short)
+	shortenSwitches(c.LocalFlags())
 	var help []string
 	for _, part := range []string{c.Long, c.Example, c.LocalFlags().FlagUsagesWrapped(120)} {
 		if part != "" {

@@ -62,8 +62,8 @@ func withPosition(b []byte, keys map[string]int64, err error) error {
 	if err == nil {
 		return nil
 	}
-	if typeErr := new(json.UnmarshalTypeError); errors.As(err, &typeErr) {
-		return at(b, typeErr.Offset, "%s: a JSON %s, want %s", typeErr.Field, typeErr.Value, typeErr.Type)
+	if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return at(b, typeErr.Offset, "%.128s: a JSON %.64s, want %s", typeErr.Field, typeErr.Value, typeErr.Type)
 	}
 
 	// encoding/json names the unknown key but not its position.

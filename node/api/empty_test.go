@@ -57,7 +57,7 @@ func TestEveryActionOnEventsRejectsAnEmptyFieldByName(t *testing.T) {
 						body := fmt.Sprintf(`{"reason":"r", %q: %s }`, spelling, value)
 						got := s.call("POST", path, body)
 						require.Equal(t, 400, got.code, "%s %s", path, body)
-						require.Regexp(t, key+`(:|\[| ")`, got.problem(400, "bad-request").Detail, "%s %s", path, body)
+						require.Regexp(t, "(?i)"+key+`(:|\[| ")`, got.problem(400, "bad-request").Detail, "%s %s", path, body)
 					}
 				}
 			}

@@ -3,6 +3,7 @@ package sqs
 import (
 	"bytes"
 	"cmp"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -127,14 +128,17 @@ func (p *parameters) fromJSON(body []byte) error {
 	}
 
 	err := json.Unmarshal(body, p)
+	if corrupt, ok := errors.AsType[base64.CorruptInputError](err); ok {
+		return InvalidValue.Errorf("BinaryValue: %v", corrupt)
+	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return InvalidValue.Errorf("%.200s: cannot be a JSON %.32s, at byte %d", cmp.Or(strings.TrimPrefix(wrong.Field, "entry."), "the body"), wrong.Value, wrong.Offset)
+		return InvalidValue.Errorf("%.200s: cannot be a JSON %.32s, at byte %d", cmp.Or(wrong.Field, "the body"), wrong.Value, wrong.Offset)
 	}
 	if broken, ok := errors.AsType[*json.SyntaxError](err); ok {
 		return InvalidValue.Errorf("the body is not JSON, at byte %d: %v", broken.Offset, err)
 	}
 	if err != nil {
-		return InvalidValue.Errorf("BinaryValue: %v", err)
+		return InvalidValue.Errorf("the body cannot be read: %v", err)
 	}
 	return nil
 }

@@ -138,6 +138,14 @@ func TestBothDialectsGiveTheSameRequest(t *testing.T) {
 	}
 }
 
+func TestAValueThatIsNotBase64IsNamedAsSuch(t *testing.T) {
+	body := `{"MessageBody":"b","MessageAttributes":{"k":{"DataType":"Binary","BinaryValue":"!!"}}}`
+
+	_, err := Decode(post("SendMessage"), []byte(body))
+
+	require.ErrorContains(t, err, "BinaryValue: illegal base64")
+}
+
 func FuzzAnyJSONGetsAWellFormedResponse(f *testing.F) {
 	for _, c := range twins {
 		f.Add(c.action, c.json)

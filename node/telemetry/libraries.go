@@ -3,12 +3,11 @@ package telemetry
 import (
 	"sync"
 
-	gossipmetrics "github.com/hashicorp/go-metrics"
-	metrics "github.com/hashicorp/go-metrics/compat"
+	metrics "github.com/hashicorp/go-metrics"
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Raft, its stable store and memberlist report to a process-wide sink, under names that change between
+// Raft and memberlist report to a process-wide sink, under names that change between
 // versions. The bridge exports the useful ones under stable names. Nodes in one process (penstock dev) share
 // the totals.
 const (
@@ -33,7 +32,6 @@ var bridged = []struct {
 	{"raft.transition.leader_lease_timeout", "penstock_raft_lease_timeouts_total", "Raft: times this node stepped down as leader, because it had no majority.", bridgedCount},
 	{"raft.thread.main.saturation", "penstock_raft_main_busy_ratio", "Raft: busy fraction of the main loop's time; near 1 it is the bottleneck.", bridgedValue},
 	{"raft.thread.fsm.saturation", "penstock_raft_fsm_busy_ratio", "Raft: busy fraction of the state machine's time; near 1 it is the bottleneck.", bridgedValue},
-	{"raft.boltdb.writeCapacity", "penstock_raft_stable_writes_per_second", "Possible writes per second to the stable store (term and vote).", bridgedValue},
 	{"memberlist.health.score", "penstock_gossip_health_score", "Gossip: 0 is healthy. A higher value means that this node is slow or loses packets.", bridgedValue},
 	{"memberlist.msg.suspect", "penstock_gossip_suspicions_total", "Gossip: nodes suspected to be dead.", bridgedCount},
 	{"memberlist.msg.dead", "penstock_gossip_deaths_total", "Gossip: nodes declared dead.", bridgedCount},
@@ -79,16 +77,7 @@ var processBridge = sync.OnceValues(func() (*bridge, error) {
 	cfg.EnableHostname = false
 	cfg.EnableRuntimeMetrics = false
 	cfg.EnableTypePrefix = false
-	if _, err := metrics.NewGlobal(cfg, b); err != nil {
-		return nil, err
-	}
-
-	// Raft's compat package forwards to armon/go-metrics, while memberlist uses its successor, which has its own global sink.
-	gossipConfig := gossipmetrics.DefaultConfig("")
-	gossipConfig.EnableHostname = false
-	gossipConfig.EnableRuntimeMetrics = false
-	gossipConfig.EnableTypePrefix = false
-	_, err := gossipmetrics.NewGlobal(gossipConfig, gossipBridge{b})
+	_, err := metrics.NewGlobal(cfg, b)
 	return b, err
 })
 
@@ -142,21 +131,3 @@ func (b *bridge) AddSampleWithLabels(key []string, v float32, _ []metrics.Label)
 
 // EmitKey implements metrics.MetricSink.
 func (b *bridge) EmitKey([]string, float32) {}
-
-// gossipBridge is the bridge for memberlist's metrics library, whose labels have another type.
-type gossipBridge struct{ *bridge }
-
-// SetGaugeWithLabels implements gossipmetrics.MetricSink.
-func (b gossipBridge) SetGaugeWithLabels(key []string, v float32, _ []gossipmetrics.Label) {
-	b.SetGauge(key, v)
-}
-
-// IncrCounterWithLabels implements gossipmetrics.MetricSink.
-func (b gossipBridge) IncrCounterWithLabels(key []string, v float32, _ []gossipmetrics.Label) {
-	b.IncrCounter(key, v)
-}
-
-// AddSampleWithLabels implements gossipmetrics.MetricSink.
-func (b gossipBridge) AddSampleWithLabels(key []string, v float32, _ []gossipmetrics.Label) {
-	b.AddSample(key, v)
-}

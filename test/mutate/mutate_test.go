@@ -57,7 +57,7 @@ func TestOnlyTheMutantsThatNoTestNoticesAreListed(t *testing.T) {
 	systems.Only(t)
 	root := t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(root, "p"), 0o700))
-	for name, text := range map[string]string{"go.mod": "module m\ngo 1.26\n", "p/p.go": product, "p/p_test.go": productTest} {
+	for name, text := range map[string]string{"go.mod": "module m\ngo 1.27\n", "p/p.go": product, "p/p_test.go": productTest} {
 		require.NoError(t, os.WriteFile(filepath.Join(root, name), []byte(text), 0o600))
 	}
 	var out strings.Builder

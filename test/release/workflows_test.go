@@ -190,13 +190,13 @@ func TestTheReleaseWorkflowChecksForAdvisories(t *testing.T) {
 
 func TestAReleaseNeverFallsBackToAnotherGo(t *testing.T) {
 	for _, command := range []*exec.Cmd{
-		exec.Command("make", "-C", root, "--dry-run", "--old-file=release-deps", "release", "RELEASE_GO=go1.26.999"),
-		exec.Command("make", "-C", root, "--dry-run", "--old-file=bin/govulncheck", "vulncheck", "RELEASE_GO=go1.26.999"),
+		exec.Command("make", "-C", root, "--dry-run", "--old-file=release-deps", "release", "RELEASE_GO=go1.27.999"),
+		exec.Command("make", "-C", root, "--dry-run", "--old-file=bin/govulncheck", "vulncheck", "RELEASE_GO=go1.27.999"),
 	} {
 		command.Env = append(command.Environ(), "GOPROXY=off")
 		out, err := command.CombinedOutput()
 		require.Error(t, err, "%s", out)
-		require.Contains(t, string(out), "go1.26.999 is not available")
+		require.Contains(t, string(out), "go1.27.999 is not available")
 	}
 }
 

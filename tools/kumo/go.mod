@@ -1,6 +1,6 @@
 module penstock/tools/kumo
 
-go 1.26.0
+go 1.27.0
 
 require github.com/sivchari/kumo v0.33.1
 

@@ -1,6 +1,6 @@
 name: Tools
 description: >-
-  Adds to the image golang:1.26-bookworm the package managers with which the make targets install all else (tools/deps.mk).
+  Adds to the image golang:1.27-bookworm the package managers with which the make targets install all else (tools/deps.mk).
 
 runs:
   using: composite
@@ -9,10 +9,13 @@ runs:
       run: |
         # The checkout belongs to the runner's user, and some tests run Git with a home directory of their own.
         git config --system --add safe.directory "$GITHUB_WORKSPACE"
-        tools/apt-install.sh maven python3-venv bzip2
+        tools/apt-install.sh maven bzip2
     - uses: actions/setup-node@v7
       with:
-        node-version: 24
+        node-version: 26
+    - uses: actions/setup-python@v6
+      with:
+        python-version: "3.15"
     - uses: mamba-org/setup-micromamba@v3
       with:
         init-shell: none
