@@ -194,6 +194,7 @@ func filesBelow(disk vfs.FS, dir string) (paths []string) {
 // wipe empties the data directory. The caller holds mu, and the node is down.
 func (h *host) wipe() {
 	h.flipped = nil
+	h.everWiped.Store(true)
 	must(vfs.RemoveAll(h.disk, dataDir))
 	must(h.disk.SyncDir("/"))
 }

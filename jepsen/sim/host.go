@@ -46,6 +46,7 @@ type host struct {
 
 	wallOffset  atomic.Int64
 	everDamaged atomic.Bool // a step has damaged the checkpoint of one of its processes
+	everWiped   atomic.Bool // a step has emptied its data directory
 	diskFaults
 
 	mu       sync.Mutex // never held while waiting

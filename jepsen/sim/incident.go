@@ -379,8 +379,12 @@ func (in *incident) undisturbed() bool {
 	})
 }
 
-// diskLosses are the steps after which the only copy of a response may be gone.
-var diskLosses = []string{"lost-disk", "replace-all", "restore", "interrupt", loseVoterKind}
+// mayHaveLostResponses reports whether the disk with the only copy of a response may be gone, or may have left the cluster.
+func (r *run) mayHaveLostResponses() bool {
+	wiped := slices.ContainsFunc(r.hosts, func(h *host) bool { return h.everWiped.Load() })
+	interrupted := slices.ContainsFunc(r.plan.Steps, func(s step) bool { return s.Kind == "interrupt" || s.Kind == loseVoterKind })
+	return r.plan.Bucket || wiped || interrupted
+}
 
 // checkResponses requires that each event of the incident that is still open shows a response, once the faults have ended. It
 // then deletes the channel.
@@ -390,8 +394,7 @@ func (r *run) checkResponses() {
 		return
 	}
 
-	lostDisk := r.plan.Bucket || slices.ContainsFunc(r.plan.Steps, func(s step) bool { return slices.Contains(diskLosses, s.Kind) })
-	if !lostDisk && (in.level2 || !in.channel.parks) {
+	if !r.mayHaveLostResponses() && (in.level2 || !in.channel.parks) {
 		r.within("responses kept", time.Minute, in.responsesKept)
 	}
 	r.within("incident deleted", healthTimeout, func(ctx context.Context) error { return r.discardChannel(ctx, incidentName) })
