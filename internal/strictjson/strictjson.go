@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 )
 
 // maxDepth bounds how deep a text may be nested.
@@ -63,7 +64,7 @@ func withPosition(b []byte, keys map[string]int64, err error) error {
 		return nil
 	}
 	if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return at(b, typeErr.Offset, "%.128s: a JSON %.64s, want %s", typeErr.Field, typeErr.Value, typeErr.Type)
+		return at(b, typeErr.Offset, "%s", DescribeTypeError(typeErr))
 	}
 
 	// encoding/json names the unknown key but not its position.
@@ -73,6 +74,11 @@ func withPosition(b []byte, keys map[string]int64, err error) error {
 		}
 	}
 	return at(b, 0, "%s", err)
+}
+
+// DescribeTypeError names the field and what it must be, in a message of bounded length.
+func DescribeTypeError(err *json.UnmarshalTypeError) string {
+	return fmt.Sprintf("%.128s: a JSON %.64s, want %s", err.Field, err.Value, err.Type)
 }
 
 // Check verifies that b is exactly one JSON value without duplicate keys. Errors have type *Error.
@@ -105,11 +111,17 @@ func syntax(b []byte) error {
 	case !errors.As(err, &syntaxErr):
 		return at(b, 0, "%s", err)
 	case strings.HasSuffix(syntaxErr.Error(), "after top-level value"):
-		return at(b, syntaxErr.Offset-1, "unexpected data after the JSON value")
+		return at(b, startOfLastRune(b[:syntaxErr.Offset]), "unexpected data after the JSON value")
 	case strings.HasPrefix(syntaxErr.Error(), "unexpected end"):
 		return at(b, int64(len(b)), "the JSON text is incomplete")
 	}
-	return at(b, syntaxErr.Offset-1, "%s", syntaxErr)
+	return at(b, startOfLastRune(b[:syntaxErr.Offset]), "%s", syntaxErr)
+}
+
+// startOfLastRune returns the offset at which the last character begins. A syntax error has the offset behind it.
+func startOfLastRune(b []byte) int64 {
+	_, size := utf8.DecodeLastRune(b)
+	return int64(len(b) - size)
 }
 
 // walk traverses syntactically valid JSON.

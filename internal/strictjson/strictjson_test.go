@@ -27,6 +27,8 @@ func TestMistakesThatEncodingJSONIgnoresAreRejectedWithTheirPosition(t *testing.
 		{`{"ids":`, `1:8: the JSON text is incomplete`},
 		{`{"ids":["a"}`, `1:12: invalid character`},
 		{`{"ids" "a"}`, `1:8: invalid character`},
+		{`{“ids”:[]}`, `1:2: invalid character '“'`},
+		{`{} é`, `1:4: unexpected data`},
 		{`["a"]`, `1:1: want a JSON object`},
 		{`null`, `1:1: want a JSON object`},
 		{`{"ids":` + strings.Repeat("[", 200) + strings.Repeat("]", 200) + `}`, `nested deeper`},
