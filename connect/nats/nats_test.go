@@ -86,7 +86,7 @@ func TestCheckNamesTheSettingToChange(t *testing.T) {
 }
 
 func TestLogsInByTokenNKeyOrClientCertificate(t *testing.T) {
-	user, err := nkeys.CreateUser()
+	user, err := nkeys.CreateUser(nkeys.AlgEd25519)
 	require.NoError(t, err)
 	public, _ := user.PublicKey()
 	seed, _ := user.Seed()
