@@ -176,13 +176,19 @@ fetch() {
 	esac
 }
 
+# is_current reports whether the installation is complete and, if it is a virtual environment, has today's Python.
+is_current() {
+	[ -e "$dir.complete" ] || return 1
+	[ ! -e "$dir/pyvenv.cfg" ] || [ "$("$dir/bin/python" --version)" = "${python_version:=$(python3 --version)}" ]
+}
+
 mkdir -p "$store" bin/servers
 for name in "$@"; do
 	version=${versions[$name]:?no such server}
 	dir=$store/$name-$version
-	if [ ! -e "$dir.complete" ]; then
+	if ! is_current; then
 		echo "installing $name in $dir"
-		rm -rf "$dir"
+		rm -rf "$dir" "$dir.complete"
 		fetch
 		touch "$dir.complete"
 	fi
