@@ -50,6 +50,7 @@ func TestAProgramThatEndsSendsItsEventsOrCountsThem(t *testing.T) {
 
 	const python = `
 import asyncio, multiprocessing, os, signal, sys, time
+forking = multiprocessing.get_context("fork")
 from penstock import AsyncProducer, Event, Producer
 def fill(shop):
     for n in range(100):
@@ -79,8 +80,8 @@ for (let n = 0; n < 100; n++) shop.enqueue({ type: "t" });
 		"Python ends, and the events are rejected": {
 			inPython("fill(new())"), func(c *call) { time.Sleep(time.Second); c.forbid() }, 0, "100 events have no receipt.*403",
 		},
-		"a process of multiprocessing ends":                {inPython("multiprocessing.Process(target=lambda: fill(new())).start()"), slow, 100, "^$"},
-		"a process of multiprocessing inherits a producer": {inPython("shop = new()\nmultiprocessing.Process(target=lambda: fill(shop)).start()"), slow, 100, "^(.*Deprecat.*\n)?$"},
+		"a process of multiprocessing ends":                {inPython("forking.Process(target=lambda: fill(new())).start()"), slow, 100, "^$"},
+		"a process of multiprocessing inherits a producer": {inPython("shop = new()\nforking.Process(target=lambda: fill(shop)).start()"), slow, 100, "^(.*Deprecat.*\n)?$"},
 		"a fork ends, and leaves the events to its parent": {inPython("fill(new())\nif os.fork(): os.wait()"), slow, 100, "^(.*Deprecat.*\n)?$"},
 		"Python gets SIGTERM in an outage": {inPython(`
 signal.signal(signal.SIGTERM, lambda *_: sys.exit())

@@ -10,6 +10,7 @@ ln -s usr/bin usr/lib usr/lib64 .
 
 files=(/usr/bin/{sh,mount,mkdir,python3} /usr/lib/python3.* /usr/lib/python3/dist-packages/{grpc,google,six.py} /usr/lib/systemd/systemd)
 [ ! -e /usr/lib/systemd/systemd-executor ] || files+=(/usr/lib/systemd/systemd-executor)
+files+=(/etc/ld.so.cache) # finds libraries outside the usual directories, such as those of a newer compiler
 libraries=$(find -L "${files[@]}" -type f \( -name '*.so' -o -executable \) -exec ldd {} \; 2>/dev/null | grep -o '/[^ ]* (' | tr -d '(' | sort -u)
 tar -ch --ignore-failed-read --hard-dereference --exclude 'config-3.*' "${files[@]}" $libraries 2>/dev/null | tar -x --keep-directory-symlink
 printf '%s\n' root:x:0:0::/:/bin/sh penstock:x:999:999::/:/bin/sh >etc/passwd
