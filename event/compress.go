@@ -1,3 +1,5 @@
+//lint:file-ignore SA1019 S2 is the stored format, and nodes of earlier releases cannot read its successor, MinLZ
+
 package event
 
 import (
