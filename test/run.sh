@@ -36,8 +36,7 @@ race_flags=(-race)
 for large in github.com/aws google.golang.org/grpc github.com/miekg golang.org/x/net; do
 	race_flags+=("-gcflags=$large/...=-dwarf=false -N -l")
 done
-# In Go 1.26 the timers of a synctest bubble share one context of the race detector, and the process crashes if two
-# threads use it at once (golang/go#78156). The detector needs no second thread: it looks for missing synchronization.
+# Packages run side by side, and the detector needs no second thread, because it looks for missing synchronization.
 race_test_flags=("${race_flags[@]}" -cpu 1)
 # By default, every binary with the race detector sleeps for a second before it exits.
 export GORACE=${GORACE:-atexit_sleep_ms=50}
@@ -45,8 +44,8 @@ export GORACE=${GORACE:-atexit_sleep_ms=50}
 # with_tests PATTERN... lists the packages that have tests, and those that are broken, so that go test reports them.
 with_tests() { "$go" -C "$module_dir" list -e -f '{{if or .TestGoFiles .XTestGoFiles .Error}}{{.ImportPath}}{{end}}' "$@"; }
 
-# One more than there are cores, because some tests wait.
-jobs=$(($(getconf _NPROCESSORS_ONLN) + 1))
+cores=$(getconf _NPROCESSORS_ONLN)
+jobs=$((cores + 1)) # because some tests wait
 
 # The slowest packages come first, so that none of them runs alone at the end.
 module=$("$go" list -m)
@@ -64,9 +63,10 @@ compile_race() {
 	GOGC=400 "$go" list -e -export -test "${race_flags[@]}" $(unit_packages) >/dev/null # go test reports any error
 }
 
+# Here ./node takes as long as all other packages together, so it must have a core to itself.
 race() {
 	compile_race
-	go_test "${race_test_flags[@]}" -p "$jobs" $(unit_packages)
+	go_test "${race_test_flags[@]}" -p "$cores" $(unit_packages)
 }
 
 # In the suites with processes, -count=1 turns the test cache off, because it does not notice a changed binary.
