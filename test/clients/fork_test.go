@@ -31,7 +31,18 @@ func TestAForkedPythonProducerSendsOnlyItsOwnEventsOnItsOwnConnection(t *testing
 		require.Len(t, stored, 12)
 		require.EqualValues(t, 12, sent.Load(), "no event is sent twice")
 		require.EqualValues(t, 3, connections.Load(), "each process keeps one connection")
-	}, "python", "libc")
+	}, "with-hooks", "without-hooks")
+}
+
+func TestAnUnusedPythonProducerSurvivesAForkThatBypassesTheInterpreter(t *testing.T) {
+	systems.Only(t)
+	s := newScripted(t, 1, func(c *call) { c.commit() })
+
+	bash(t, ".", fmt.Sprintf("ADDRESS=%s PYTHONPATH=../../client/python python3 -B testdata/prefork.py", s.addresses[0]))
+
+	// The child sends 400 events, and then its parent sends one.
+	_, stored := s.seen()
+	require.Len(t, stored, 401)
 }
 
 func TestAPythonWorkerSendsItsBufferAtExitWithEveryStartMethod(t *testing.T) {

@@ -75,8 +75,9 @@ for (let n = 0; n < 100; n++) shop.enqueue({ type: "t" });
 		stored  int
 		output  string
 	}{
-		"Python ends":              {inPython("fill(new())"), slow, 100, "^$"},
-		"Python ends in an outage": {inPython("fill(new())"), away, 0, "100 events have no receipt.*no-leader"},
+		"Python ends":                          {inPython("fill(new())"), slow, 100, "^$"},
+		"Python sends its first event at exit": {inPython("import atexit\natexit.register(fill, new())"), slow, 100, "^$"},
+		"Python ends in an outage":             {inPython("fill(new())"), away, 0, "100 events have no receipt.*no-leader"},
 		"Python ends, and the events are rejected": {
 			inPython("fill(new())"), func(c *call) { time.Sleep(time.Second); c.forbid() }, 0, "100 events have no receipt.*403",
 		},

@@ -56,9 +56,6 @@ class BaseProducer:
         # numbers the child may have reused by then.
         self._senders = {current_process(): self._new_sender()}
 
-        # Start now, because the first event may come from an atexit handler, where Python cannot start threads.
-        self._sender.start()
-
     @property
     def _sender(self) -> Sender:
         """Returns the sender of this process, and creates it on the first use after a fork."""

@@ -54,8 +54,12 @@ class Sender:
         self._unstarted = list(self._threads)
         self._start_lock = threading.RLock()
 
-    def start(self) -> None:
-        """Starts the threads unless they are running. After a RuntimeError, the next call tries again."""
+    def _start(self) -> None:
+        """Starts the threads unless they are running. After a RuntimeError, the next call tries again.
+
+        They must not start before the first event. uWSGI forks without telling the interpreter, and a thread that is
+        waiting for a lock at that moment makes other locks hang or crash in the child.
+        """
         with self._start_lock:
             if not self._unstarted or self.queue.closed:
                 return
@@ -76,7 +80,7 @@ class Sender:
 
     def submit(self, event: Event, timeout: float | None) -> Pending:
         """Encodes and queues the event. If it is invalid or can't be queued, its future fails immediately."""
-        self.start()
+        self._start()
 
         # uuid4 reads the kernel's random source each time, so forked processes never generate the same ids.
         id = uuid.uuid4().hex if event.id is None or event.id == "" else event.id

@@ -1,19 +1,17 @@
 """Forks while a producer has a buffered event and its locks are held. ../fork_test.go checks what the node receives."""
 
-import ctypes
 import os
 import signal
 import sys
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor, wait
 
-from penstock import Event, NotCommitted, Producer, UnknownOutcome
+# Without its hooks, the library must notice the fork by the process id. The interpreter keeps its own, because it can't
+# survive a fork without them while a thread waits for a lock.
+if sys.argv[1] == "without-hooks":
+    os.register_at_fork = lambda **hooks: None
 
-# Calling the C library directly skips Python's at-fork hooks, as uWSGI does. Such a child hangs if another thread has just
-# asked for the interpreter lock, so we rule out forced thread switches.
-fork = {"python": os.fork, "libc": ctypes.PyDLL(None).fork}[sys.argv[1]]
-sys.setswitchinterval(1000)
+from penstock import Event, NotCommitted, Producer, UnknownOutcome
 
 shop = Producer(os.environ["ADDRESS"], "c", "/s")
 closed = Producer(os.environ["ADDRESS"], "c", "/s")
@@ -36,16 +34,6 @@ def enqueue_and_hold_locks():
             forked.wait()
 
 
-def await_other_threads():
-    """Waits until they are all blocked, because a fork without hooks can't repair an interpreter lock that has waiters."""
-    others = [thread.native_id for thread in threading.enumerate() if thread is not threading.current_thread()]
-    calm = 0
-    while calm < 5:
-        time.sleep(0.02)
-        states = [open(f"/proc/self/task/{id}/stat").read().rpartition(")")[2].split()[0] for id in others]
-        calm = calm + 1 if set(states) == {"S"} else 0
-
-
 def run_child():
     signal.alarm(60)  # A deadlocked child must not outlive the test.
 
@@ -65,12 +53,15 @@ def run_child():
 
 threading.Thread(target=enqueue_and_hold_locks, daemon=True).start()
 locked.wait()
-await_other_threads()
 
 for _ in range(2):
-    if fork() == 0:
+    if os.fork() == 0:
         run_child()
-    assert os.wait()[1] == 0
+
+    # An exception would hang at exit, where the library waits for the locks that the other thread holds.
+    if status := os.wait()[1]:
+        print(f"the child ended with the wait status {status}", flush=True)
+        os._exit(1)
 
 forked.set()
 buffered.result()

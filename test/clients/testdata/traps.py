@@ -142,6 +142,7 @@ class Traps(unittest.TestCase):
 class AsyncTraps(unittest.IsolatedAsyncioTestCase):
     async def test_calls_that_wait_hold_no_thread_and_leave_nothing_after_a_cancellation(self):
         p = AsyncProducer(os.environ["ADDRESS"], "c", "/s", max_events=5)
+        await p.send(Event("t"))  # starts the producer's own threads
         threads = threading.active_count()
         calls = [asyncio.create_task(p.send(Event("t", id=f"held-async-{n}"))) for n in range(200)]
         await asyncio.sleep(0.1)
