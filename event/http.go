@@ -18,7 +18,7 @@ import (
 //	any type, with ce-* headers          one CloudEvent, binary mode; the body is its data
 //	application/json, any +json          one event whose data is the whole body, of any JSON type
 //	application/x-ndjson                 one event per line; empty lines are skipped
-//	text/plain                           the same, with the line's text as data
+//	text/plain                           the same, with the line's text as data; a byte order mark may make it UTF-16
 //
 // The format is never guessed from the body. In particular a form is rejected, because curl -d labels any body as one, and
 // reading it as text would silently lose the fields of JSON.
@@ -63,6 +63,9 @@ func ReadHTTP(h http.Header, body io.Reader, lim Limits, def Defaults) (Upload, 
 	limit, what := u.sizeLimit(def)
 	var err error
 	u.content, err = readBody(h, body, limit, what)
+	if err == nil && m == modeText {
+		u.content, err = decodeText(u.content, body)
+	}
 	return u, err
 }
 

@@ -1,6 +1,26 @@
 package event
 
-import "unicode/utf8"
+import (
+	"io"
+	"unicode/utf8"
+
+	"penstock/internal/usertext"
+)
+
+// decodeText decodes the content of body by its byte order mark. The result stays in the buffer that body accounts for.
+func decodeText(content []byte, body io.Reader) (_ []byte, err error) {
+	if err := workOf(body)(len(content)); err != nil {
+		return nil, err
+	}
+
+	text := usertext.Decode(content)
+	if len(text) > cap(content) {
+		if content, err = growOf(body)(content, len(text)); err != nil {
+			return nil, err
+		}
+	}
+	return append(content[:0], text...), nil
+}
 
 // textLine wraps one line of text/plain. A line that is not UTF-8 stays as bytes, as in binary mode, because a program
 // that forwards logs cannot correct it.

@@ -13,6 +13,7 @@ import (
 	"penstock/internal/expr"
 	"penstock/internal/spec"
 	"penstock/internal/spec/specfile"
+	"penstock/internal/usertext"
 )
 
 // channelFiles holds the flags that "channel apply" and "channel diff" share.
@@ -108,7 +109,7 @@ func (d declaration) locate(message string) error {
 
 func (a *app) loadChannelFile(path string) channelFile {
 	text, err := a.readFile(path)
-	return channelFile{path: path, text: string(text), err: err}
+	return channelFile{path: path, text: string(usertext.Decode(text)), err: err}
 }
 
 // parseChannelFile replaces the variables in a file, and validates all of its channels.

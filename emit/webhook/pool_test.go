@@ -65,7 +65,7 @@ func TestOwnCAAndClientCertificateRotate(t *testing.T) {
 	c := sinktest.Batch("c", "1")
 	seenAs := func() string { return s.Deliver(t.Context(), c).Body.For(asConsumer) }
 
-	require.Contains(t, s.Deliver(t.Context(), c).Reason, "webhook.tls.ca", "an empty file does not mean the system's roots")
+	require.Contains(t, s.Deliver(t.Context(), c).Reason, "it is empty", "an empty file does not mean the system's roots")
 	write("ca", pemOf("CERTIFICATE", server.Certificate().Raw))
 	require.Equal(t, "old", seenAs())
 

@@ -71,9 +71,6 @@ func (s *Sink) expand(ctx context.Context, t *target, texts ...*string) (err err
 	for _, text := range texts {
 		*text, err = secret.Replace(*text, func(ref string) (string, error) {
 			value, err := s.secrets.Read(ctx, ref)
-			if err == nil && value == "" {
-				err = errors.New("it is empty")
-			}
 			t.hide(ref, value)
 			return value, err
 		})

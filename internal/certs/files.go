@@ -73,12 +73,25 @@ func ClientConfig(caFile, certFile, keyFile string) (*tls.Config, error) {
 	if certFile == "" && keyFile == "" {
 		return cfg, nil
 	}
-	pair, err := tls.LoadX509KeyPair(certFile, keyFile)
+	pair, err := readKeyPair(certFile, keyFile)
 	if err != nil {
 		return nil, fmt.Errorf("read the client certificate %s and its key %s: %w", certFile, keyFile, err)
 	}
 	cfg.GetClientCertificate = alwaysPresent(&pair)
 	return cfg, nil
+}
+
+// readKeyPair accepts pipes, so that a key need not be on a disk.
+func readKeyPair(certFile, keyFile string) (tls.Certificate, error) {
+	cert, err := smallfile.ReadOnce(certFile, maxFileBytes)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := smallfile.ReadOnce(keyFile, maxFileBytes)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(cert, key)
 }
 
 // alwaysPresent presents a certificate even if the server does not list its CA. By default Go would send none, and the

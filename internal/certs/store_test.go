@@ -14,6 +14,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
+
+	"penstock/internal/testkit/windowstext"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -133,4 +135,20 @@ func TestAChainStaysTrustedWhenItsCAIsExtended(t *testing.T) {
 	chains := [][]*x509.Certificate{{current.Certificate(), ca.signer.Leaf}}
 	require.True(t, current.Trusts(chains, tomorrow))
 	require.False(t, current.Trusts(chains, tomorrow.Add(time.Second)))
+}
+
+func TestCertificatesAndKeysMayBeSavedOnWindows(t *testing.T) {
+	ca := newCA()
+	for _, encoding := range []string{"UTF-8", "UTF-16LE"} {
+		files := install(t, Directory(t.TempDir()), must(ca.Issue(Node, "n1", nil, tomorrow)), ca.Cert)
+		for _, path := range []string{files.Cert, files.Key, files.CA} {
+			saved := windowstext.Forms(string(must(os.ReadFile(path))))[encoding]
+			require.NoError(t, os.WriteFile(path, saved, 0o600))
+		}
+
+		_, err := Open(files, n1)
+		require.NoError(t, err, encoding)
+		_, err = ClientConfig(files.CA, files.Cert, files.Key)
+		require.NoError(t, err, encoding)
+	}
 }

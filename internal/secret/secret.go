@@ -2,7 +2,7 @@
 //
 // A node trusts the references in its own configuration (Resolve). It does not trust those in channel specs,
 // because a webhook sends their values to a URL of the spec's choice. A Store confines them to the places that
-// the node's configuration allows. Errors name the reference and never contain its value.
+// the node's configuration allows. An empty secret is an error. Errors name the reference and never contain its value.
 package secret
 
 import (
@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"penstock/internal/smallfile"
+	"penstock/internal/usertext"
 )
 
 // MaxBytes is the maximum size of a secret file, and of all secrets in one text together.
@@ -24,6 +25,10 @@ var (
 	reference = regexp.MustCompile(`\$\{(?:env|file):[^}]+\}`)
 
 	errTooLarge = fmt.Errorf("larger than %d bytes", MaxBytes)
+
+	// A secret is empty after a failed export or in the middle of a rotation. Using it would send requests without their
+	// credential, and a receiver may take those for bad events.
+	errEmpty = errors.New("it is empty")
 )
 
 // HasReference reports whether text contains a reference.
@@ -85,7 +90,9 @@ func readEnv(name string) (string, error) {
 	if !ok {
 		return "", errors.New("not set")
 	}
-	return value, nil
+
+	// A variable is often filled from a file, as by Kubernetes.
+	return nonEmpty(string(usertext.Decode([]byte(value))))
 }
 
 // readFile returns a regular file without its trailing white space, unless one of the reserved references
@@ -104,5 +111,12 @@ func readFile(open func(string, int, fs.FileMode) (*os.File, error), name string
 		}
 	}
 
-	return strings.TrimRight(string(content), " \t\r\n"), nil
+	return nonEmpty(strings.TrimRight(string(content), " \t\r\n"))
+}
+
+func nonEmpty(value string) (string, error) {
+	if strings.TrimSpace(value) == "" {
+		return "", errEmpty
+	}
+	return value, nil
 }

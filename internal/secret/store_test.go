@@ -127,3 +127,36 @@ func TestAChangedFileIsSeenWithinTheCacheTime(t *testing.T) {
 		require.Empty(t, read(), "a new policy applies at once")
 	})
 }
+
+func TestASecretIsWhatItsAuthorSeesAndNeverEmpty(t *testing.T) {
+	dir := t.TempDir()
+	read := func(saved string) (string, error) {
+		require.NoError(t, os.WriteFile(dir+"/key", []byte(saved), 0o600))
+		return NewStore(Policy{Dirs: []string{dir}}).Read(t.Context(), "${file:key}")
+	}
+
+	for saved, want := range map[string]string{
+		"\uFEFFpw\r\n":                   "pw",
+		"\xFF\xFEp\x00w\x00\r\x00\n\x00": "pw",
+		"\xFE\xFF\x00p\x00w":             "pw",
+		"\xFF\x00\x80":                   "\xFF\x00\x80", // a binary key
+	} {
+		value, err := read(saved)
+		require.NoError(t, err)
+		require.Equal(t, want, value)
+	}
+
+	for _, saved := range []string{"", " \r\n", "\uFEFF\n", "\xFF\xFE\n\x00"} {
+		_, err := read(saved)
+		require.ErrorIs(t, err, errEmpty, "%q", saved)
+	}
+
+	t.Setenv("MARKED", "\uFEFFpw")
+	value, err := Resolve("${env:MARKED}")
+	require.NoError(t, err)
+	require.Equal(t, "pw", value)
+
+	t.Setenv("BLANK", "")
+	_, err = Resolve("Bearer ${env:BLANK}")
+	require.ErrorIs(t, err, errEmpty)
+}

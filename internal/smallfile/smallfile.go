@@ -1,7 +1,7 @@
 // Package smallfile reads files of settings, certificates and secrets, whatever has been put in their place.
 //
-// It follows symbolic links, and never reads more than the caller's limit. Every error is an *fs.PathError without any of
-// the file's content. It can't help with a file system that hangs.
+// It follows symbolic links, never reads more than the caller's limit, and decodes the content with package usertext. Every
+// error is an *fs.PathError without any of the file's content. It can't help with a file system that hangs.
 package smallfile
 
 import (
@@ -11,6 +11,8 @@ import (
 	"io/fs"
 	"os"
 	"syscall"
+
+	"penstock/internal/usertext"
 )
 
 // ErrNotRegular means that a path leads to a pipe, a device or a directory.
@@ -66,5 +68,5 @@ func readAll(f *os.File, limit int64) ([]byte, error) {
 	if int64(len(content)) > limit {
 		return nil, &fs.PathError{Op: "read", Path: f.Name(), Err: fmt.Errorf("larger than %d bytes", limit)}
 	}
-	return content, nil
+	return usertext.Decode(content), nil
 }

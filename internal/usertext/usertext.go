@@ -6,14 +6,20 @@ package usertext
 
 import (
 	"io"
+	"unicode/utf8"
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 )
 
 // Decode removes a byte order mark from the start of saved, and converts the rest to UTF-8 if the mark is that of UTF-16.
-// Half a character of UTF-16 becomes U+FFFD.
+// Half a character of UTF-16 becomes U+FFFD. The result may share its memory with saved.
 func Decode(saved []byte) []byte {
+	// No mark begins with ASCII, so most text needs no copy.
+	if len(saved) == 0 || saved[0] < utf8.RuneSelf {
+		return saved
+	}
+
 	text, _, _ := transform.Bytes(decoder(), saved) // No input makes this decoder fail.
 	return text
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"go.yaml.in/yaml/v4"
+
+	"penstock/internal/usertext"
 )
 
 // Encode writes a value or a node as a file. It never folds a long line.
@@ -23,8 +25,10 @@ func Encode(v any) ([]byte, error) {
 func Edit(file []byte, change func(root *yaml.Node) error) (edited []byte, err error) {
 	defer catchPanic(&err)
 
+	file = usertext.Decode(file)
+
 	// The library misplaces comments in a file with CRLF.
-	text := lineBreak.ReplaceAll(TrimBOM(file), []byte("\n"))
+	text := lineBreak.ReplaceAll(file, []byte("\n"))
 	root, err := Parse(text)
 	if err != nil {
 		return nil, err

@@ -7,10 +7,9 @@ import (
 	"regexp"
 	"strconv"
 	"unicode/utf8"
-)
 
-// TrimBOM removes the byte order mark with which some editors begin a file.
-func TrimBOM(file []byte) []byte { return bytes.TrimLeft(file, "\uFEFF") }
+	"penstock/internal/usertext"
+)
 
 // versionHeader matches the line %YAML 1.2 above a document's marker, and captures the text around the percent sign. The
 // marker shows that the line is not a part of a value.
@@ -18,7 +17,7 @@ var versionHeader = regexp.MustCompile(`(^|[\r\n])%(YAML[ \t]+1\.2(?:[ \t]*(?:#[
 
 // prepare returns a file in a form that the library reads correctly. The lines keep their numbers.
 func prepare(file []byte) ([]byte, error) {
-	text := TrimBOM(file)
+	text := usertext.Decode(file)
 
 	// The library accepts only the header of YAML 1.1, which has no effect on how it reads the rest, so ours becomes a comment.
 	text = versionHeader.ReplaceAll(text, []byte("${1}#${2}"))
@@ -74,7 +73,7 @@ func checkCharacters(text []byte) error {
 			return &Error{Line: line, Column: column, Message: message}
 		case r == '\n', r == '\r' && !bytes.HasPrefix(text, []byte("\n")):
 			line, column = line+1, 1
-		default:
+		case r != '\uFEFF': // The library skips a second byte order mark, so a directive can follow it.
 			column++
 		}
 	}

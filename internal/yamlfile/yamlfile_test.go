@@ -17,6 +17,7 @@ var meanings = map[string]string{
 	"":                                     "",
 	"# nothing\n---\n...\n":                "",
 	"---\n# off\n---\na: 1\n---\n":         `{"a":1}`,
+	"\xff\xfea\x00:\x00 \x001\x00":         `{"a":1}`,
 	"\uFEFFa: 1":                           `{"a":1}`,
 	"# c\r\n%YAML 1.2\r\n---\r\na: 1":      `{"a":1}`,
 	"a: \"x\n%YAML 1.2\"":                  `{"a":"x %YAML 1.2"}`,
@@ -82,7 +83,7 @@ var mistakes = map[string]string{
 	"a: {b: c]":                       "1:9: did not find expected ',' or '}' (the bracket is at 1:4)",
 	"a: 'b\n\n":                       "1:4: this quote is never closed",
 	"a: 1\r\nb: \xe4":                 "2:4: the text is not UTF-8",
-	"\xff\xfea\x00":                   "1:1: the text is not UTF-8",
+	"\xfca":                           "1:1: the text is not UTF-8",
 	"a: 1\rä: \x00":                   "2:4: found the invisible character U+0000",
 	"# comment\u2028admin: me":        "1:10: found the invisible character U+2028",
 }

@@ -8,7 +8,8 @@ import (
 
 func TestVariablesFillInAnyValueAndLeaveSecretsAlone(t *testing.T) {
 	v := Variables{}
-	require.NoError(t, v.Load([]byte("\uFEFF# staging\r\nHOST=a.example:8443\r\n\nN=4\nLOOP=$(N)\nEMPTY=\nTEXT=a, b # c")))
+	require.NoError(t, v.Load([]byte("\uFEFF# staging\r\nHOST=a.example:8443\r\n\nN=4\nLOOP=$(N)\nEMPTY=")))
+	require.NoError(t, v.Set("TEXT=a, b # c"))
 
 	for file, want := range map[string]string{
 		"url: https://$(HOST)/${env:PATH}":  "url: https://a.example:8443/${env:PATH}",
@@ -24,6 +25,31 @@ func TestVariablesFillInAnyValueAndLeaveSecretsAlone(t *testing.T) {
 		require.NoError(t, err, file)
 		require.Equal(t, want, string(got))
 	}
+}
+
+func TestALineThatAShellWouldReadDifferentlyIsRefused(t *testing.T) {
+	for line, want := range map[string]string{
+		`REGION="eu"`:        "line 2: the value of REGION is in quotes",
+		`REGION='eu'`:        "is in quotes",
+		`REGION=""`:          "is in quotes",
+		`REGION="e\"u"`:      "is in quotes",
+		`REGION=“eu”`:        "is in quotes",
+		`REGION=eu # Europe`: "has a comment",
+		"REGION='eu'\t#x":    "has a comment",
+		`REGION= eu`:         "beside its =",
+		`REGION =eu`:         "beside its =",
+		"REGION=\u00A0eu":    "no-break space",
+		`export REGION=eu`:   `without "export"`,
+		"REGION=Z\xFCrich":   "is not UTF-8",
+	} {
+		require.ErrorContains(t, Variables{}.Load([]byte("# production\r"+line)), want, line)
+	}
+}
+
+func TestQuotesAndHashesInsideAValueStay(t *testing.T) {
+	v := Variables{}
+	require.NoError(t, v.Load([]byte(`FILTER="a" == data.x || data.y == "b"`+"\nROOM=#ops\nURL=https://a.example/#top\n")))
+	require.Equal(t, Variables{"FILTER": `"a" == data.x || data.y == "b"`, "ROOM": "#ops", "URL": "https://a.example/#top"}, v)
 }
 
 func TestVariablesWithoutAValueAreNamedWithTheirPositions(t *testing.T) {

@@ -19,6 +19,8 @@ import (
 	"strings"
 
 	"filippo.io/age"
+
+	"penstock/internal/usertext"
 )
 
 const (
@@ -165,7 +167,7 @@ func loadFile(path string) (Identities, error) {
 	}
 	defer f.Close()
 
-	identities, err := age.ParseIdentities(f)
+	identities, err := age.ParseIdentities(usertext.NewReader(f))
 	if err != nil { // its text may quote a part of a key
 		return nil, fmt.Errorf("%s is not a file of private keys: want lines of AGE-SECRET-KEY-..., as age-keygen writes them", path)
 	}

@@ -11,9 +11,11 @@ import (
 	"testing"
 	"testing/iotest"
 
+	"filippo.io/age"
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/testkit/agekey"
+	"penstock/internal/testkit/windowstext"
 	"penstock/node/storage/backup/encryption"
 )
 
@@ -136,5 +138,20 @@ func TestBadKeysAreRejectedWithoutBeingShown(t *testing.T) {
 		_, err := encryption.LoadIdentities(path)
 		require.ErrorContains(t, err, want)
 		require.NotContains(t, err.Error(), secret)
+	}
+}
+
+func TestAPrivateKeyMayBeSavedOnWindows(t *testing.T) {
+	key, err := age.GenerateX25519Identity()
+	require.NoError(t, err)
+	encrypted := encrypt(t, []byte("events"), key.Recipient().String())
+
+	for encoding, saved := range windowstext.Forms("# created today\n" + key.String() + "\n") {
+		path := filepath.Join(t.TempDir(), "key.txt")
+		require.NoError(t, os.WriteFile(path, saved, 0o600))
+
+		plain, err := decrypt(load(t, path), bytes.NewReader(encrypted))
+		require.NoError(t, err, encoding)
+		require.Equal(t, "events", string(plain))
 	}
 }
