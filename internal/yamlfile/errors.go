@@ -53,7 +53,7 @@ func catchPanic(err *error) {
 
 // syntaxError converts an error of the library, and adds a hint for the common mistakes. The library tells its errors
 // apart only by their wording, so a test covers each case below.
-func syntaxError(err error) error {
+func syntaxError(err error) *Error {
 	load, ok := errors.AsType[*yaml.LoadError](err)
 	if !ok {
 		return &Error{Line: 1, Column: 1, Message: "the text is not YAML", Syntax: true}

@@ -48,7 +48,7 @@ func (e *expander) expand(n *yaml.Node, depth int) (*yaml.Node, error) {
 		return nil, err
 	}
 	if n.Kind == yaml.ScalarNode {
-		return n, nil
+		return n, checkSpaces(n)
 	}
 
 	expanded := *n
