@@ -157,6 +157,10 @@ func (m *Machine) RecordsParked() bool { return m.Feature() >= secondLevel }
 // AdmitsByPrefix reports whether every node reads order.* in a channel's own types as a prefix.
 func (m *Machine) AdmitsByPrefix() bool { return m.Feature() >= secondLevel }
 
+// ReadsGeneratedSchemas reports whether every node compiles schemas with bundled files and with ECMAScript's patterns. An older
+// one would reject all events of such a channel.
+func (m *Machine) ReadsGeneratedSchemas() bool { return m.Feature() >= secondLevel }
+
 // EnforcesRetention reports whether every node turns the retention that an SQS client sets into expire_after. An older one would
 // confirm a longer retention, and leave the shorter one in force.
 func (m *Machine) EnforcesRetention() bool { return m.Feature() >= secondLevel }

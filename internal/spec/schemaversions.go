@@ -1,6 +1,7 @@
 package spec
 
 import (
+	"iter"
 	"maps"
 	"net/url"
 	"slices"
@@ -26,6 +27,20 @@ func (c *Channel) SchemaOf(version string) (schema RawJSON, known bool) {
 	}
 	schema, known = c.Schemas[version]
 	return schema, known
+}
+
+// AllSchemas yields the path and the text of the schema and of each version, in a fixed order.
+func (c *Channel) AllSchemas() iter.Seq2[string, RawJSON] {
+	return func(yield func(string, RawJSON) bool) {
+		if len(c.Schema) > 0 && !yield("schema", c.Schema) {
+			return
+		}
+		for _, version := range slices.Sorted(maps.Keys(c.Schemas)) {
+			if !yield("schemas["+version+"]", c.Schemas[version]) {
+				return
+			}
+		}
+	}
 }
 
 // validateSchemas compiles the schema and all versions within one budget.

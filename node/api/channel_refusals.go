@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 
@@ -11,13 +12,18 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/spec"
+	"penstock/internal/spec/schema"
 	"penstock/node/audit"
 )
 
 // checkResults refuses a valid spec that would lose events or leave some out. It looks only at what want adds or changes, so that
 // stored channels and unchanged files keep working.
 func (a channelAPI) checkResults(have fsm.ChannelInfo, want *spec.Channel) *problem {
-	if prob := cmp.Or(checkTypes("", have.Spec.Types, want.Types, want.AcceptWarnings), a.checkPrefixes(have, want)); prob != nil {
+	prob := cmp.Or(
+		checkTypes("", have.Spec.Types, want.Types, want.AcceptWarnings),
+		a.checkPrefixes(have, want),
+		a.checkSchemas(have, want))
+	if prob != nil {
 		return prob
 	}
 
@@ -70,6 +76,24 @@ func (a channelAPI) checkPrefixes(have fsm.ChannelInfo, want *spec.Channel) *pro
 	for i, entry := range want.Types {
 		if spec.IsTypePrefix(entry) && !slices.Contains(have.Spec.Types, entry) {
 			return specConflict(fmt.Sprintf("types[%d]: the prefix %.128q needs feature level 2; finish the upgrade, or list the types", i, entry))
+		}
+	}
+	return nil
+}
+
+// checkSchemas refuses a new schema that would not mean what it says, or that an older node could not compile.
+func (a channelAPI) checkSchemas(have fsm.ChannelInfo, want *spec.Channel) *problem {
+	stored := maps.Collect(have.Spec.AllSchemas())
+	for path, text := range want.AllSchemas() {
+		if schema.Same(text, stored[path]) {
+			continue
+		}
+
+		if err := schema.Misread(text); err != nil {
+			return badSpec(fmt.Sprintf("%s: %v", path, err))
+		}
+		if !a.deps.Machine.ReadsGeneratedSchemas() && !schema.FitsFirstLevel(text) {
+			return specConflict(path + ": a relative $id inside a schema, or a pattern that is not RE2, needs feature level 2; finish the upgrade first")
 		}
 	}
 	return nil

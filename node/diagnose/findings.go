@@ -37,6 +37,7 @@ func (v *view) findings(nodes []apitype.Node, emitters []emitter, sources []apit
 	all = append(all, v.seedFindings()...)
 	all = append(all, v.restoreFindings()...)
 	all = append(all, v.bypassFindings()...)
+	all = append(all, v.schemaFindings()...)
 	all = append(all, v.secretFindings()...)
 	all = append(slices.DeleteFunc(all, levelHeld.is), v.levelFindings()...) // The reported one is meant for older nodes.
 	if v.calendar.Unconfirmed() {

@@ -41,6 +41,7 @@ var (
 	channelFull       = declare("channel-full", problemIngest, "The channel is rejecting events because it is out of space.")
 	secretUnusable    = declare("secret-unusable", problemIngest, "A node cannot use a secret of the channel's inbound webhooks.")
 	channelRejecting  = declare("channel-rejecting", problemIngest, "All requests to the channel are being rejected.")
+	schemaMisread     = declare("schema-misread", ownProblem, "A stored schema refers to a file that it does not contain.")
 	channelUnknown    = declare("channel-unknown", ownProblem, "A producer is sending events to a channel that does not exist.")
 
 	// Emitters and sources.

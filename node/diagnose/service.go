@@ -100,6 +100,7 @@ type Service struct {
 	examples   examples
 
 	differences differences
+	misread     misreadSchemas
 
 	reports  shared[map[string]*report]
 	groups   shared[deadletter.Groups]

@@ -43,6 +43,7 @@ type view struct {
 
 	relocated  map[delivery.EmitterRef]owner.Relocated
 	mismatches *mismatches
+	misread    *misreadSchemas
 	tracker    *tracker
 	readEvent  func(channelIndex, seq uint64) *apitype.FindingEvent // nil if it cannot be read now
 	restoredAt func() int64                                         // the stamp of the latest restore, or 0
@@ -63,6 +64,7 @@ func (s *Service) newView(ctx context.Context, consumer MayConsume) (*view, erro
 	v := &view{
 		deps:       &s.deps,
 		mismatches: &s.mismatches,
+		misread:    &s.misread,
 		consumer:   consumer,
 		reports:    s.allReports(),
 		owned:      map[ownedKey]*ownedEmitter{},

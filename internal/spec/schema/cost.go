@@ -5,8 +5,6 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
-
-	"penstock/internal/pattern"
 )
 
 // schemasCost is the memory that all schemas of one spec may take together. The other costs are upper estimates in bytes,
@@ -121,30 +119,4 @@ func (c *schemaCharge) spendValue(doc any, path, visits int) {
 
 	c.subschemas++
 	c.spend(visits * (subschemaCost + pathCost*path))
-}
-
-// programs holds the patterns of one schema. Its copies share them. Only the first compilation writes to it.
-type programs struct {
-	byText map[string]*pattern.Program
-	budget *Budget // nil after the first compilation
-}
-
-// get returns the compiled pattern. The first compilation of the schema pays for each distinct pattern once, and stores it.
-func (all *programs) get(text string) (*pattern.Program, error) {
-	if p := all.byText[text]; p != nil {
-		return p, nil
-	}
-
-	// Without a budget, this is a later copy of the schema, which should have found every pattern above. If one is missing
-	// all the same, compile it free of charge, because the schema was already accepted and an error would fail an event's
-	// check. Don't store it, since copies read the map concurrently without a lock.
-	if all.budget == nil {
-		return pattern.Compile(text, maxPattern, func(int) bool { return true })
-	}
-
-	p, err := pattern.Compile(text, maxPattern, all.budget.spend)
-	if err == nil {
-		all.byText[text] = p
-	}
-	return p, err
 }

@@ -112,7 +112,7 @@ func requiredNames(s *jsonschema.Schema) int {
 
 // meteredPattern is a regular expression whose matches are metered.
 type meteredPattern struct {
-	*pattern.Program
+	*matcher
 	meter *meter
 }
 
@@ -121,25 +121,34 @@ type meteredPattern struct {
 func (v *validator) compilePattern(text string) (jsonschema.Regexp, error) {
 	compile := v.programs.get
 	if v.ctx != nil {
-		compile = func(text string) (*pattern.Program, error) {
-			return pattern.Compile(text, maxPattern, func(cost int) bool { v.spend(cost / memoryPerStep); return true })
+		compile = func(text string) (*matcher, error) {
+			return compileMatcher(text, func(cost int) bool { v.spend(cost / memoryPerStep); return true })
 		}
 	}
 
-	p, err := compile(text)
+	m, err := compile(text)
 	if err != nil {
 		return nil, err
 	}
-	return &meteredPattern{p, &v.meter}, nil
+	return &meteredPattern{m, &v.meter}, nil
 }
 
 func (p *meteredPattern) MatchString(text string) bool {
-	steps := 1 + p.Instructions*len(text)/matchPerStep
-	p.meter.spend(steps)
-	if steps <= quickSteps {
-		return p.Regexp.MatchString(text)
+	for _, c := range p.conditions {
+		if p.meter.match(c.program, text) != c.mustMatch {
+			return false
+		}
 	}
-	return p.MatchReader(meteredText{strings.NewReader(text), p.meter})
+	return true
+}
+
+func (m *meter) match(p *pattern.Program, text string) bool {
+	steps := 1 + p.Instructions*len(text)/matchPerStep
+	m.spend(steps)
+	if steps <= quickSteps {
+		return p.MatchString(text)
+	}
+	return p.MatchReader(meteredText{strings.NewReader(text), m})
 }
 
 // meteredText lets the meter stop a long match between two characters.

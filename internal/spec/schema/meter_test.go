@@ -209,7 +209,7 @@ func TestTheMeterDoesNotChangeTheLibrarysDecision(t *testing.T) {
 		`{"$dynamicAnchor":"n","type":["array","number"],"items":{"$dynamicRef":"#n"}}`,
 	} {
 		s := compiled(t, raw)
-		plain, err := compile(jsonschema.NewCompiler(), schemaName, decoded(t, raw))
+		plain, err := compile(jsonschema.NewCompiler(), pathBase, decoded(t, raw))
 		require.NoError(t, err)
 
 		var wg sync.WaitGroup

@@ -110,7 +110,7 @@ func (all subschemas) checkDynamicRefs(root *jsonschema.Schema, doc any) error {
 	for s := range all {
 		d := s.DynamicRef
 		isDynamic := d != nil && d.Anchor != "" && d.Ref.DynamicAnchor == d.Anchor
-		if isDynamic && (anchors[d.Anchor] > 1 || foreign(d.Ref)) {
+		if isDynamic && (anchors[d.Anchor] > 1 || foreign(d.Ref, root)) {
 			return errors.New("$dynamicRef has more than one possible target; use $ref")
 		}
 		if r := s.RecursiveRef; r != nil && r.RecursiveAnchor && (anchors[recursiveAnchor] > 1 || r != root) {
@@ -120,8 +120,8 @@ func (all subschemas) checkDynamicRefs(root *jsonschema.Schema, doc any) error {
 	return nil
 }
 
-// foreign reports whether s belongs to a built-in metaschema. Several of those share an anchor.
-func foreign(s *jsonschema.Schema) bool { return !strings.HasPrefix(s.Location, schemaName+"#") }
+// foreign reports whether s belongs to a built-in metaschema, instead of the document of root. Several of those share an anchor.
+func foreign(s, root *jsonschema.Schema) bool { return !strings.HasPrefix(s.Location, root.Location) }
 
 const recursiveAnchor = "$recursiveAnchor"
 

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"reflect"
 	"runtime"
 	"strconv"
 	"strings"
@@ -21,7 +22,6 @@ import (
 
 	"penstock/internal/humanize"
 	"penstock/internal/limit/cores"
-	"penstock/internal/pattern"
 )
 
 // Limits on a schema, checked when it is applied. docs/reference/limits.md lists them. Do not lower them: every node
@@ -64,6 +64,8 @@ var ErrUnchecked = errors.New("schema check did not finish")
 // Schema is a compiled JSON Schema. It is safe for concurrent use.
 type Schema struct {
 	doc      any
+	base     string
+	misread  error
 	programs *programs
 	idle     chan *validator // copies that no check is using; more are compiled on demand
 }
@@ -71,15 +73,16 @@ type Schema struct {
 // validator is one compiled copy of a schema, for one check at a time.
 type validator struct {
 	meter
-	programs *programs
-	schema   *jsonschema.Schema
-	negated  *jsonschema.Schema // {"not": schema}; inside "not", the library keeps no error details
-	chain    int                // the longest chain of subschemas that apply to one value
+	programs   *programs
+	schema     *jsonschema.Schema
+	negated    *jsonschema.Schema // {"not": schema}; inside "not", the library keeps no error details
+	chain      int                // the longest chain of subschemas that apply to one value
+	subschemas subschemas
 }
 
-// Compile compiles a JSON Schema, as draft 2020-12 unless $schema names another draft. It rejects
-// external references and schemas that exceed the limits in docs/reference/limits.md. Only CompileWithin limits the memory,
-// so that a stored schema still compiles if a later release counts its cost differently.
+// Compile compiles a JSON Schema, as draft 2020-12 unless $schema names another draft. It rejects external references,
+// except as Misread describes, and schemas that exceed the limits in docs/reference/limits.md. Only CompileWithin limits the
+// memory, so that a stored schema still compiles if a later release counts its cost differently.
 func Compile(raw []byte) (*Schema, error) { return CompileWithin(raw, &Budget{math.MaxInt}) }
 
 // CompileWithin is Compile for a new schema, whose memory it charges to the budget.
@@ -99,29 +102,30 @@ func CompileWithin(raw []byte, b *Budget) (*Schema, error) {
 		return nil, errSchemasCost
 	}
 
-	patterns := &programs{byText: map[string]*pattern.Program{}, budget: b}
-	v, err := newValidator(doc, patterns)
+	patterns := &programs{byText: map[string]*matcher{}, budget: b}
+	s := &Schema{doc: doc, programs: patterns, idle: make(chan *validator, 2*runtime.GOMAXPROCS(0))}
+	v, err := s.compileFirst()
 	if b.Exceeded() {
 		// The library's error would blame a single pattern.
 		return nil, errSchemasCost
+	}
+	if err != nil && patterns.hasBadSyntax {
+		return nil, fmt.Errorf("%w; %s", err, dialectHint)
 	}
 	if err != nil {
 		return nil, err
 	}
 
 	patterns.budget = nil
-	s := &Schema{doc: doc, programs: patterns, idle: make(chan *validator, 2*runtime.GOMAXPROCS(0))}
 	s.idle <- v
 	return s, nil
 }
 
-// The compiler knows the schema and its negation by these URLs.
-const (
-	schemaName  = "urn:penstock:schema"
-	negatedName = "urn:penstock:negated"
-)
+// negatedName is the URL by which the compiler knows the schema's negation.
+const negatedName = "urn:penstock:negated"
 
-func newValidator(doc any, patterns *programs) (*validator, error) {
+// newValidator compiles doc as the document at the URL base.
+func newValidator(doc any, base string, patterns *programs) (*validator, error) {
 	v := &validator{programs: patterns}
 	c := jsonschema.NewCompiler()
 	c.DefaultDraft(jsonschema.Draft2020)
@@ -129,10 +133,10 @@ func newValidator(doc any, patterns *programs) (*validator, error) {
 	c.UseRegexpEngine(v.compilePattern)
 
 	var err error
-	if v.schema, err = compile(c, schemaName, doc); err != nil {
+	if v.schema, err = compile(c, base, doc); err != nil {
 		return nil, err
 	}
-	if v.negated, err = compile(c, negatedName, map[string]any{"not": map[string]any{"$ref": schemaName}}); err != nil {
+	if v.negated, err = compile(c, negatedName, map[string]any{"not": map[string]any{"$ref": base}}); err != nil {
 		return nil, err
 	}
 
@@ -144,6 +148,7 @@ func newValidator(doc any, patterns *programs) (*validator, error) {
 		v.attach(s)
 		v.chain = max(v.chain, r.chain)
 	}
+	v.subschemas = all
 	return v, nil
 }
 
@@ -161,14 +166,12 @@ func compile(c *jsonschema.Compiler, name string, doc any) (*jsonschema.Schema, 
 	if errors.As(err, &invalid) && errors.As(invalid.Err, &all) {
 		return nil, errors.New(problemsOf(all))
 	}
-	return nil, errors.New(humanize.Truncate(strings.Join(strings.Fields(err.Error()), " "), maxProblemBytes))
-}
+	if load, ok := errors.AsType[*jsonschema.LoadURLError](err); ok {
+		return nil, outsideError(strings.TrimPrefix(load.URL, pathBase))
+	}
 
-// noLoader rejects every document that is not built in, so that a spec means the same on every node.
-type noLoader struct{}
-
-func (noLoader) Load(url string) (any, error) {
-	return nil, fmt.Errorf("%.128q is outside the schema; put it under $defs", url)
+	text := strings.ReplaceAll(err.Error(), pathBase, "")
+	return nil, errors.New(humanize.Truncate(strings.Join(strings.Fields(text), " "), maxProblemBytes))
 }
 
 // Check validates a value from DecodeJSON. The check, and any wait for a CPU slot (package cores), ends with
@@ -236,7 +239,7 @@ func (s *Schema) check(ctx context.Context, doc any, steps int, until time.Time)
 	select {
 	case v = <-s.idle:
 	default:
-		if v, err = newValidator(s.doc, s.programs); err != nil {
+		if v, err = newValidator(s.doc, s.base, s.programs); err != nil {
 			return fmt.Errorf("%w: %w", ErrUnchecked, err)
 		}
 	}
@@ -321,6 +324,13 @@ func DecodeJSON(b []byte) (any, error) {
 		return nil, errors.New("contains more than one JSON value")
 	}
 	return doc, checkNumbers(doc)
+}
+
+// Same reports whether two texts are the same JSON value, whatever the order of their keys and the escapes in their strings.
+func Same(a, b []byte) bool {
+	first, firstErr := DecodeJSON(a)
+	second, secondErr := DecodeJSON(b)
+	return firstErr == nil && secondErr == nil && reflect.DeepEqual(first, second)
 }
 
 func checkNumbers(doc any) error {

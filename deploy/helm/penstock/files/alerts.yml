@@ -96,6 +96,7 @@ groups:
             {{- else if eq $kind "poison" }}Events cannot be delivered as they are, and have been set aside as poison.
             {{- else if eq $kind "quota-filling" }}Failed events use over half of a capacity that all channels share.
             {{- else if eq $kind "restore-unfinished" }}A restore of the channel was started, but has not finished.
+            {{- else if eq $kind "schema-misread" }}A stored schema refers to a file that it does not contain.
             {{- else if eq $kind "secret-unusable" }}A node cannot use a secret of the channel's inbound webhooks.
             {{- else if eq $kind "seed-foreign" }}A seed node belongs to another cluster with the same name.
             {{- else if eq $kind "seed-waiting" }}A seed node is running, but has not been joined to the cluster.
