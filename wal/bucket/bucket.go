@@ -29,6 +29,10 @@ const (
 	minBackoff, maxBackoff = 20 * time.Millisecond, 500 * time.Millisecond
 )
 
+// ListTimeout is the time limit for one page of a listing. In a versioned bucket, a listing passes over every delete marker,
+// which can take minutes. No commit waits for it.
+const ListTimeout = 5 * time.Minute
+
 // Bucket sends requests to a Store, and retries each one until it has a definite response or its context ends.
 // It is safe for concurrent use.
 type Bucket struct {
@@ -109,7 +113,10 @@ func (a attempt) within(ctx context.Context, timeout time.Duration) (int, error)
 func (b *Bucket) retry(ctx context.Context, method, key string, size int, try attempt) error {
 	perSecond := uploadRate
 	pause := minBackoff
-	timeout := firstTimeout
+	timeout, later := firstTimeout, laterTimeout
+	if method == methodList {
+		timeout, later = ListTimeout, ListTimeout
+	}
 
 	for ctx.Err() == nil {
 		began := time.Now()
@@ -134,7 +141,7 @@ func (b *Bucket) retry(ctx context.Context, method, key string, size int, try at
 		}
 
 		pause = min(2*pause, maxBackoff)
-		timeout = laterTimeout
+		timeout = later
 	}
 
 	return context.Cause(ctx)

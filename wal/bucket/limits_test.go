@@ -76,6 +76,18 @@ func TestASweepDeletesAFewObjectsAtOnceAndReportsTheSizeOfTheRest(t *testing.T) 
 	})
 }
 
+func TestASweepOutlastsAListingThatTakesMinutes(t *testing.T) {
+	simulate(t, func(t *testing.T, o *objects) {
+		active := newActiveNode(t, o)
+		active.writeEntries(3)
+		written := o.keys("log/")
+
+		active.store.set(only(methodList, "", fault{delay: 3 * time.Minute}))
+		require.NoError(t, active.collect(endingIn(t, time.Hour), noSnapshot))
+		require.Less(t, len(o.keys("log/")), len(written))
+	})
+}
+
 // The reader of a snapshot prefetches a limited number of parts. If its context ends, it returns that error rather than
 // io.EOF.
 func TestAReaderKeepsAFewRequestsAheadAndTellsAnInterruptionFromTheEnd(t *testing.T) {

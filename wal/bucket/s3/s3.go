@@ -56,6 +56,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	keys := &credentials{region: cfg.Region, provider: shared.Credentials}
 	client := s3.NewFromConfig(shared, func(o *s3.Options) {
 		o.Credentials = keys
+		o.HTTPSignerV4 = portableSigner{o.HTTPSignerV4}
 		o.Retryer, o.RetryMaxAttempts = aws.NopRetryer{}, 0
 		o.ContinueHeaderThresholdBytes = -1
 

@@ -192,3 +192,27 @@ func TestRewrittenCredentialsAreLoadedAfterARejection(t *testing.T) {
 	require.NotErrorIs(t, err, bucket.ErrRejected, "the caller should try again")
 	require.NoError(t, s.Delete(t.Context(), "key"))
 }
+
+func TestRequestsLeaveOutWhatGoogleCloudStorageRejects(t *testing.T) {
+	server := testbucket.InMemory(t)
+	s := open(t, server, testbucket.Name)
+	server.Inject(func(w http.ResponseWriter, r *http.Request, server http.Handler) {
+		if strings.Contains(r.Header.Get("Authorization"), "accept-encoding") || r.URL.Query().Has("x-id") {
+			w.WriteHeader(http.StatusForbidden)
+			return
+		}
+		server.ServeHTTP(w, r)
+	})
+
+	_, err := s.Put(t.Context(), "a b/key", []byte("abc"), bucket.Any)
+	require.NoError(t, err)
+
+	listed, _, err := s.List(t.Context(), "a b/", "")
+	require.NoError(t, err)
+	require.Equal(t, []bucket.Listed{{Key: "a b/key", Bytes: 3}}, listed)
+
+	data, _, err := s.Get(t.Context(), "a b/key", func() {})
+	require.NoError(t, err)
+	require.Equal(t, "abc", string(data))
+	require.NoError(t, s.Delete(t.Context(), "a b/key"))
+}

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"filippo.io/age"
@@ -340,6 +341,31 @@ func TestListHasTheClusterWithTheNewestUploadLast(t *testing.T) {
 	for i, id := range oldestFirst {
 		require.Equal(t, id, catalogs[i].ClusterID)
 	}
+}
+
+// slowListings is a versioned bucket with many delete markers.
+type slowListings struct{ objects }
+
+func (s slowListings) List(ctx context.Context, prefix, page string) ([]bucket.Listed, string, error) {
+	select {
+	case <-time.After(3 * time.Minute):
+		return s.objects.List(ctx, prefix, page)
+	case <-ctx.Done():
+		return nil, "", ctx.Err()
+	}
+}
+
+func TestListOutlastsPagesThatTakeMinutes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		store := slowListings{objects{}}
+		piece := somePiece([]byte("x"))
+		_, err := put(t.Context(), store, someKey, nil, defaultPartBytes, piece.name(), piece.write)
+		require.NoError(t, err)
+
+		catalogs, err := List(t.Context(), store, "")
+		require.NoError(t, err)
+		require.Len(t, catalogs, 1)
+	})
 }
 
 func TestFetchTellsWhetherTheRequestLeavesAnythingOut(t *testing.T) {

@@ -156,7 +156,7 @@ func (d *download) requestPart(p part) {
 
 	d.requests.Go(func() {
 		defer close(r.done)
-		r.err = requestUpTo(d.ctx, downloadAttempts, bytesInFlight, func(ctx context.Context) (err error) {
+		r.err = requestUpTo(d.ctx, downloadAttempts, timeoutFor(bytesInFlight), func(ctx context.Context) (err error) {
 			r.data, _, err = d.store.Get(ctx, p.key(), func() {})
 			return err
 		})

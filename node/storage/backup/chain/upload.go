@@ -35,12 +35,16 @@ const (
 
 // request makes a few attempts, each with a time limit for the given number of bytes.
 func request(ctx context.Context, size int64, attempt func(context.Context) error) error {
-	return requestUpTo(ctx, attempts, size, attempt)
+	return requestUpTo(ctx, attempts, timeoutFor(size), attempt)
 }
 
-func requestUpTo(ctx context.Context, maxAttempts int, size int64, attempt func(context.Context) error) error {
+func timeoutFor(size int64) time.Duration {
+	return requestTimeout + time.Duration(size/slowestRate)*time.Second
+}
+
+func requestUpTo(ctx context.Context, maxAttempts int, timeout time.Duration, attempt func(context.Context) error) error {
 	for n := 1; ; n++ {
-		limited, cancel := context.WithTimeout(ctx, requestTimeout+time.Duration(size/slowestRate)*time.Second)
+		limited, cancel := context.WithTimeout(ctx, timeout)
 		err := attempt(limited)
 		cancel()
 
