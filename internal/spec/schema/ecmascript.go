@@ -1,6 +1,7 @@
 package schema
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -19,7 +20,12 @@ type part struct {
 // linear time: \u escapes, counts above RE2's limit, and lookaheads after a leading ^. Each lookahead becomes a part of its
 // own. Anything else is left for the compiler to reject.
 func translate(text string) []part {
-	tokens := splitCounts(token.FindAllString(unicodeEscape.ReplaceAllStringFunc(text, hexEscape), -1))
+	tokens := token.FindAllString(unicodeEscape.ReplaceAllStringFunc(text, hexEscape), -1)
+	for i, t := range tokens {
+		tokens[i] = cmp.Or(emptyClasses[t], t)
+	}
+
+	tokens = splitCounts(tokens)
 	if len(tokens) == 0 || tokens[0] != "^" || slices.Contains(outermost(tokens), "|") {
 		return []part{{strings.Join(tokens, ""), true}}
 	}
@@ -39,7 +45,10 @@ func translate(text string) []part {
 }
 
 // token matches an escape, a class, a count, the start of a lookahead, or any other character.
-var token = regexp.MustCompile(`(?s)\\[pPx]\{[^}]*\}|\\x[[:xdigit:]]{2}|\\[pP]?.|\[\^?\]?(?:\[:\w+:\]|\\.|[^\]\\])*\]|\{\d+(?:,\d*)?\}\??|\(\?[=!]|.`)
+var token = regexp.MustCompile(`(?s)\\[pPx]\{[^}]*\}|\\x[[:xdigit:]]{2}|\\[pP]?.|\[(?:\[:\w+:\]|\\.|[^\]\\])*\]|\{\d+(?:,\d*)?\}\??|\(\?[=!]|.`)
+
+// emptyClasses has the classes whose ] RE2 would take for a member.
+var emptyClasses = map[string]string{`[^]`: `[\s\S]`, `[]`: `[^\s\S]`}
 
 // unicodeEscape matches \uXXXX, a surrogate pair of them, or \u{X}. It also matches an escaped backslash, so that the text
 // after one isn't mistaken for an escape.

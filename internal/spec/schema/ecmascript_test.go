@@ -28,6 +28,7 @@ func TestGeneratedPatternsMatchAsInECMAScript(t *testing.T) {
 		{`^\\u0041\u0042$`, []string{`\u0041B`}, []string{"AB"}},
 		{`^[\u0000-\uD7FF\uE000-\uFFFF]*$`, []string{"aé"}, []string{"😀"}},
 		{`^[a-z]{1,2048}$`, []string{x(1), x(1001), x(2048)}, []string{"", x(2049)}},
+		{`^[^]|[a]\u0062`, []string{"\n"}, []string{""}},
 		{`^\w{1200}$`, []string{x(1200)}, []string{x(1199), x(1201)}},
 		{`^.{1001,}$`, []string{x(1001), x(3000)}, []string{x(1000)}},
 	} {
