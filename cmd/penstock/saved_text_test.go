@@ -35,7 +35,7 @@ func TestATokenMayBeSavedOnWindows(t *testing.T) {
 	hash, err := access.Hash(want)
 	require.NoError(t, err)
 
-	for encoding, saved := range windowstext.Forms(want + "\n") {
+	for encoding, saved := range windowstext.Forms(want + " \n") {
 		token, err := (&app{tokenFile: savedFile(t, saved)}).token()
 		require.NoError(t, err, encoding)
 		require.Equal(t, want, token, encoding)

@@ -38,15 +38,19 @@ func checkSpaces(n *yaml.Node) error {
 	return errorAt(n, "%s", falseSpaceMessage(match[1]+match[2]))
 }
 
-// blameSpace replaces a syntax error if a tab or a false space has caused it, because the library names neither.
-func blameSpace(text []byte, syntax *Error) *Error {
+// nameCharacter replaces a syntax error that a tab, a code fence or a false space has caused, because the library names none.
+func nameCharacter(text []byte, syntax *Error) *Error {
 	lines := lineEnd.Split(string(text), syntax.Line+1)
 	if len(lines) < syntax.Line {
 		return syntax
 	}
 
-	if line := []rune(lines[syntax.Line-1]); syntax.Column <= len(line) && line[syntax.Column-1] == '\t' {
+	line := []rune(lines[syntax.Line-1])
+	switch rest := string(line[min(syntax.Column-1, len(line)):]); {
+	case strings.HasPrefix(rest, "\t"):
 		return &Error{Line: syntax.Line, Column: syntax.Column, Message: "found a tab; indent YAML with spaces"}
+	case strings.HasPrefix(rest, "```"):
+		return &Error{Line: syntax.Line, Column: syntax.Column, Message: "found a code fence of Markdown; remove this line"}
 	}
 
 	// A false space joins its line to the next one with content, so the parser may only fail there.

@@ -9,6 +9,7 @@ import (
 func TestAnErrorNamesTheSpaceThatYAMLDoesNotTake(t *testing.T) {
 	for file, want := range map[string]string{
 		"a:\n\tb: 1\n":                            "2:1: found a tab",
+		"```yaml\na: 1\n```\n":                    "1:1: found a code fence",
 		"a:\r\n\t- b\r\n":                         "2:1: found a tab",
 		"- a:\u00A01\n\n  # note\n  b: 2\n":       "1:5: found a no-break space (U+00A0)",
 		"a: 1\nb:\u00A02\n":                       "2:3: found a no-break space (U+00A0)",
