@@ -76,7 +76,13 @@ func path(segments ...string) string {
 	var b strings.Builder
 	b.WriteString("/v1")
 	for _, s := range segments {
-		b.WriteString("/" + url.PathEscape(s))
+		escaped := url.PathEscape(s)
+
+		// Unescaped, these would mean a directory and its parent.
+		if s == "." || s == ".." {
+			escaped = strings.Repeat("%2E", len(s))
+		}
+		b.WriteString("/" + escaped)
 	}
 	return b.String()
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"slices"
 
 	"penstock/client/apitype"
 )
@@ -70,6 +71,11 @@ func (c *Client) Send(ctx context.Context, channel string, body []byte, contentT
 
 // Offset reads a source offset linearizably. ok is false if there is none, which differs from position 0.
 func (c *Client) Offset(ctx context.Context, channel, source, partition string) (o apitype.SourceOffset, ok bool, err error) {
+	// A node's router takes a segment that is only a slash for the end of the path, and proxies resolve even escaped dots.
+	if slices.ContainsFunc([]string{".", "..", "/"}, func(name string) bool { return name == source || name == partition }) {
+		return c.listedOffset(ctx, channel, source, partition)
+	}
+
 	var out apitype.Offset
 	err = c.read(ctx, path("channels", channel, "offsets", source, partition), nil, &out)
 	if kindOf(err) == apitype.KindNotFound {
@@ -79,6 +85,16 @@ func (c *Client) Offset(ctx context.Context, channel, source, partition string) 
 		return apitype.SourceOffset{}, false, err
 	}
 	return out.SourceOffset, true, nil
+}
+
+func (c *Client) listedOffset(ctx context.Context, channel, source, partition string) (o apitype.SourceOffset, ok bool, err error) {
+	all, err := c.Offsets(ctx, channel)
+	for _, listed := range all {
+		if listed.Source == source && listed.Partition == partition {
+			return listed.SourceOffset, true, nil
+		}
+	}
+	return apitype.SourceOffset{}, false, err
 }
 
 // Offsets lists the source offsets of a channel.
