@@ -167,7 +167,7 @@ To try Penstock on this machine, run "penstock dev --demo".`,
 
 	f := root.PersistentFlags()
 	f.StringVar(&a.addr, "addr", a.defaultAddr(), "nodes to talk to, comma-separated host:port (or $PENSTOCK_ADDR)")
-	f.StringVarP(&a.output, "output", "o", "table", "table | wide | json")
+	f.StringVarP(&a.output, "output", "o", "table", "table | wide | json, or csv for lists of events")
 	f.StringVar(&a.tokenFile, "token-file", a.defaultTokenFile(), "file that contains your token (or $PENSTOCK_TOKEN_FILE, or the token itself in $PENSTOCK_TOKEN)")
 	f.DurationVar(&a.timeout, "timeout", 15*time.Second, "timeout for one request to one node")
 	a.addTLSFlags(root)
@@ -180,13 +180,10 @@ To try Penstock on this machine, run "penstock dev --demo".`,
 			return err
 		}
 
-		if a.output == "yaml" && cmd.Annotations[printsYAML] != "" {
-			return nil
+		if err := a.checkOutput(cmd); err != nil {
+			return err
 		}
-		if a.output != "table" && a.output != "wide" && a.output != "json" {
-			return usageError{fmt.Errorf("--output %q: want table, wide or json", a.output)}
-		}
-		return nil
+		return a.resolveTimes(cmd)
 	}
 
 	group(root)

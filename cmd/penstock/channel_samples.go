@@ -3,11 +3,12 @@ package main
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"mime"
 	"net/http"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"penstock/client"
 	"penstock/event"
 	"penstock/internal/spec"
+	"penstock/internal/tool/feed"
 	"penstock/node/ingest/inbound"
 	"penstock/node/ingest/intake"
 )
@@ -35,14 +37,15 @@ type sample struct {
 type samples struct {
 	file    string
 	headers []string
-	since   time.Duration
+	since   string
 	limit   int
 }
 
 func (s *samples) addFlags(c *cobra.Command) {
 	c.Flags().StringVar(&s.file, "events", "", "file with sample events (- is standard input)")
 	c.Flags().StringArrayVarP(&s.headers, "header", "H", nil, `treat the file as one request with this header, such as "Content-Type: text/plain"`)
-	c.Flags().DurationVar(&s.since, "since", time.Hour, "without --events: skip events older than this")
+	s.since = "1h"
+	addTimeFlag(c, &s.since, "since", "without --events, only events accepted after this time")
 	c.Flags().IntVarP(&s.limit, "limit", "n", 100, "without --events: use this many of the newest events")
 }
 
@@ -52,8 +55,8 @@ func (s *samples) validate(specFile string) error {
 		return errors.New("only one of -f and --events can be standard input")
 	case s.file == "" && len(s.headers) > 0:
 		return errors.New("--header needs --events")
-	case s.limit < 1 || s.since <= 0:
-		return errors.New("--limit and --since: want positive values")
+	case s.limit < 1:
+		return errors.New("--limit: want a positive number")
 	}
 	return nil
 }
@@ -64,14 +67,20 @@ func (s *samples) read(ctx context.Context, a *app, ch *spec.Channel) (all []sam
 		return s.recent(ctx, a, ch)
 	}
 
-	text, err := a.readFile(s.file)
+	in, closeInput, err := a.openInput(s.file)
 	if err != nil {
 		return nil, err
 	}
+	defer closeInput()
+
 	if len(s.headers) == 0 {
-		all, err = jsonSamples(ch, text)
+		all, err = a.jsonSamples(ch, in)
 	} else {
-		all, err = requestSamples(ch, s.headers, text)
+		all, err = requestSamples(ch, s.headers, in.From)
+	}
+
+	if err == nil && len(all) == 0 {
+		a.warn([]string{in.Name + " has no events"})
 	}
 
 	for i := range all {
@@ -94,7 +103,7 @@ func (s *samples) recent(ctx context.Context, a *app, ch *spec.Channel) (all []s
 		policy = intake.KeepInvalid
 	}
 
-	for line, err := range c.Events(ctx, ch.Name, client.TailOptions{Since: time.Now().Add(-s.since)}) {
+	for line, err := range c.Events(ctx, ch.Name, client.TailOptions{Since: pastTime(s.since)}) {
 		if err != nil {
 			return nil, err
 		}
@@ -111,48 +120,58 @@ func (s *samples) recent(ctx context.Context, a *app, ch *spec.Channel) (all []s
 	}
 
 	if len(all) == 0 {
-		a.notef("channel %s has no readable events from the last %s; try --since or --events", ch.Name, s.since)
+		a.notef("channel %s has no readable events for --since %s; try an earlier time, or --events", ch.Name, s.since)
 	}
 	return all, nil
 }
 
-// jsonSamples treats each JSON value as one request.
-func jsonSamples(ch *spec.Channel, text []byte) (all []sample, err error) {
-	d := json.NewDecoder(bytes.NewReader(text))
-	for {
-		var value json.RawMessage
-		err := d.Decode(&value)
-		if errors.Is(err, io.EOF) {
-			return all, nil
-		}
-		if err != nil {
-			return nil, fmt.Errorf("--events: after byte %d: %w; a body that is not JSON needs --header", d.InputOffset(), err)
-		}
-
-		// An array of CloudEvents is a batch. Any other value is a single event.
-		var batch []json.RawMessage
-		if json.Unmarshal(value, &batch) != nil || len(batch) == 0 || !isCloudEvent(batch[0]) {
-			batch = []json.RawMessage{value}
-		}
-
-		for _, one := range batch {
-			h := http.Header{"Content-Type": {"application/json"}}
-			if isCloudEvent(one) {
-				h.Set("Content-Type", "application/cloudevents+json")
-			}
-			all = append(all, producerSamples(ch, h, one)...)
-		}
+// openInput opens a file of sample events, or standard input for "-".
+func (a *app) openInput(file string) (in feed.Input, closeInput func() error, err error) {
+	if file == "-" {
+		return feed.Input{Name: "standard input", From: a.stdin}, func() error { return nil }, nil
 	}
+
+	f, err := os.Open(file)
+	if err != nil {
+		return in, nil, err
+	}
+	return feed.Input{Name: file, From: f, IsFile: true}, f.Close, nil
 }
 
-func isCloudEvent(value json.RawMessage) bool {
-	var members map[string]json.RawMessage
-	return json.Unmarshal(value, &members) == nil && members["specversion"] != nil
+// readText reads a sample that is text, however it was saved.
+func readText(saved io.Reader) ([]byte, error) {
+	text, err := feed.Text(saved)
+	if err != nil {
+		return nil, err
+	}
+	return io.ReadAll(text)
+}
+
+// jsonSamples returns the events that "send" would make of the input.
+func (a *app) jsonSamples(ch *spec.Channel, in feed.Input) (all []sample, err error) {
+	for request, err := range in.Requests() {
+		if err != nil {
+			return nil, fmt.Errorf("%w; a body that is not JSON needs --header", err)
+		}
+		all = append(all, producerSamples(ch, http.Header{"Content-Type": {request.ContentType}}, request.Body)...)
+	}
+
+	// The place of a rejection refers to its request, which the user never sees.
+	for _, s := range all {
+		if rejection, ok := errors.AsType[*event.Error](s.rejection); ok {
+			rejection.Ordinal, rejection.Line = event.NoOrdinal, 0
+		}
+	}
+
+	if len(all) == 1 && all[0].event.ServerID && bytes.HasPrefix(bytes.TrimSpace(all[0].event.Data), []byte("[")) {
+		a.noteOneArray(in.Name)
+	}
+	return all, nil
 }
 
 // requestSamples parses a single request. If the channel has inbound settings, the request is treated as a webhook with a
 // valid signature.
-func requestSamples(ch *spec.Channel, headers []string, body []byte) ([]sample, error) {
+func requestSamples(ch *spec.Channel, headers []string, saved io.Reader) ([]sample, error) {
 	h := http.Header{}
 	for _, line := range headers {
 		name, value, ok := strings.Cut(line, ":")
@@ -160,6 +179,15 @@ func requestSamples(ch *spec.Channel, headers []string, body []byte) ([]sample, 
 			return nil, usageError{fmt.Errorf("--header %q: want NAME: VALUE", line)}
 		}
 		h.Add(name, strings.TrimSpace(value))
+	}
+
+	read := io.ReadAll
+	if isSavedAsText(h) {
+		read = readText
+	}
+	body, err := read(saved)
+	if err != nil {
+		return nil, fmt.Errorf("--events: %w", err)
 	}
 
 	if ch.Inbound == nil {
@@ -172,6 +200,14 @@ func requestSamples(ch *spec.Channel, headers []string, body []byte) ([]sample, 
 		all = append(all, sample{event: e, policy: intake.KeepInvalid})
 	}
 	return all, nil
+}
+
+// isSavedAsText reports whether the headers describe a body that is always UTF-8, so that a byte order mark or compression
+// can only have come from saving the sample. Any other body is used byte for byte.
+func isSavedAsText(h http.Header) bool {
+	mediaType, _, _ := mime.ParseMediaType(h.Get("Content-Type"))
+	isText := strings.HasSuffix(mediaType, "json") || mediaType == "application/x-www-form-urlencoded"
+	return isText && h.Get("Content-Encoding") == ""
 }
 
 func producerSamples(ch *spec.Channel, h http.Header, body []byte) (all []sample) {

@@ -29,8 +29,8 @@ func (a *app) channelTestCommand() *cobra.Command {
 		Long: `Check events against a channel of a YAML file, and print the verdict of each emitter, and what its transform
 builds. Nothing is sent or stored.
 
-With --events, no cluster is needed. The file holds JSON values, one after the other: CloudEvents, arrays of
-CloudEvents, or plain data. With --header, it is instead the body of one request, such as an inbound webhook.
+With --events, no cluster is needed. The file is read as "send" reads it, so it holds CloudEvents, arrays of
+CloudEvents, or plain JSON. With --header, it is instead the body of one request, such as an inbound webhook.
 
 Without --events, the command reads the channel's recent events, which requires the consumer role.
 

@@ -52,7 +52,7 @@ func TestChannelTestShowsEachVerdictWithoutACluster(t *testing.T) {
 		"1 - penstock.event pings filtered -",
 		"2 a ping big poison 1:12: * cannot take this string and number",
 		"2 a ping pings match -",
-		"3 - - (all) rejected event 0: line 1, column 1 (byte 0): source: is required and must not be empty",
+		"3 - - (all) rejected source: is required and must not be empty",
 		"4 - penstock.event (all) rejected data: does not satisfy the channel's schema: at the top: missing property 'price'",
 	}, trialLines(t, nil, `{"price": 60.5}
 		[{"specversion":"1.0","id":"a","source":"/s","type":"ping","data":{"price":"60"}}, {"specversion":"1.0","id":"b","type":"t"}] {}`,

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -239,12 +238,15 @@ func (a *app) readSample(file, eventType string) (*apitype.Sample, error) {
 		return nil, nil
 	}
 
-	data, err := a.readFile(file)
+	in, closeInput, err := a.openInput(file)
 	if err != nil {
 		return nil, err
 	}
-	if !json.Valid(data) {
-		return nil, fmt.Errorf("--data %s: want one JSON value", file)
+	defer closeInput()
+
+	data, err := in.Value()
+	if err != nil {
+		return nil, fmt.Errorf("--data: want one JSON value: %w", err)
 	}
 	return &apitype.Sample{Type: eventType, Data: data}, nil
 }

@@ -51,7 +51,7 @@ func wideOnly(format string, table func(io.Writer), heading string) func(io.Writ
 	}
 }
 
-// grid holds the cells of a table by row. The first row is the heading, and all rows have the same length.
+// grid holds the cells of a table by row. To be fitted, its first row must be the heading, and no row may be longer.
 type grid [][]string
 
 func gridOf(table func(io.Writer)) (g grid) {
@@ -82,19 +82,23 @@ func (g grid) fit(spare []string) {
 	}
 }
 
-func (g grid) widths() []int {
+func (g grid) widths(widthOf func(cell string) int) []int {
 	widths := make([]int, len(g[0]))
 	for _, cells := range g {
 		for i, cell := range cells {
-			widths[i] = max(widths[i], utf8.RuneCountInString(cell))
+			widths[i] = max(widths[i], widthOf(cell))
 		}
 	}
 	return widths
 }
 
 func (g grid) tooWide() bool {
+	// The first column is never cut, so a very long cell there is no reason to cut the others.
+	widths := g.widths(utf8.RuneCountInString)
+	widths[0] = g.widths(alignedWidth)[0]
+
 	total := -columnGap
-	for _, width := range g.widths() {
+	for _, width := range widths {
 		total += width + columnGap
 	}
 	return total > tableWidth

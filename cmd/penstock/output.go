@@ -2,19 +2,38 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"strconv"
 	"strings"
-	"text/tabwriter"
 	"time"
 	"unicode"
+
+	"github.com/spf13/cobra"
 
 	"penstock/internal/humanize"
 )
 
 // printsYAML is the annotation of commands that also accept --output yaml.
 const printsYAML = "prints-yaml"
+
+// checkOutput fails if the command can't print the format in --output.
+func (a *app) checkOutput(cmd *cobra.Command) error {
+	switch {
+	case a.output == "table", a.output == "wide", a.output == "json":
+		return nil
+	case a.output == "yaml" && cmd.Annotations[printsYAML] != "":
+		return nil
+	case a.output == "csv" && cmd.Annotations[printsCSV] != "":
+		return nil
+	case a.output == "csv":
+		return usageError{errors.New("--output csv works with tail, search, dlq list, dlq export, delayed list and audit; want table, wide or json")}
+	case cmd.Annotations[printsCSV] != "":
+		return usageError{fmt.Errorf("--output %q: want table, wide, json or csv", a.output)}
+	}
+	return usageError{fmt.Errorf("--output %q: want table, wide or json", a.output)}
+}
 
 // print writes v as JSON, or calls table, depending on --output.
 func (a *app) print(v any, table func(w io.Writer)) error {
@@ -25,9 +44,8 @@ func (a *app) print(v any, table func(w io.Writer)) error {
 		return e.Encode(v)
 	}
 
-	w := tabwriter.NewWriter(a.stdout, 0, 0, columnGap, ' ', 0)
-	table(w)
-	return w.Flush()
+	_, err := io.WriteString(a.stdout, gridOf(table).aligned())
+	return err
 }
 
 // row writes one line of a table.

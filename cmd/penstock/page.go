@@ -113,7 +113,7 @@ func (p *page) paragraph(indent, text string) {
 // table adds a table as fitted does, and colours its column STATE.
 func (p *page) table(fill func(io.Writer), spare ...string) {
 	g := gridOf(fitted(p.format, fill, spare...))
-	widths := g.widths()
+	widths := g.widths(alignedWidth)
 	stateColumn := slices.Index(g[0], "STATE")
 
 	for _, cells := range g {
@@ -124,7 +124,7 @@ func (p *page) table(fill func(io.Writer), spare ...string) {
 			}
 			p.put(t, cell)
 			if i < len(cells)-1 {
-				p.put(untinted, strings.Repeat(" ", widths[i]+columnGap-utf8.RuneCountInString(cell)))
+				p.put(untinted, padding(cell, widths[i]))
 			}
 		}
 		p.endLine()

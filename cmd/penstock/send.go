@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,16 +18,22 @@ import (
 
 func (a *app) sendCommand() *cobra.Command {
 	var cfg feed.Config
+	var rate string
+	var skipInvalid bool
 	maxBytes := "1MiB"
 	c := &cobra.Command{
 		Use:   "send CHANNEL [FILE...]",
 		Short: "Send events from files or standard input",
-		Long: `Send events to a channel. A .ndjson or .jsonl file has one event per line, and so does standard input
-(no file, or -). Any other file is one JSON event. CloudEvents are passed through unchanged.
+		Long: `Send events to a channel, from files or from standard input (no file, or -). The input is JSON Lines, or any
+JSON values one after the other, and may be compressed with gzip. Each value is one event, except that an array
+of CloudEvents stands for its elements. CloudEvents are passed through unchanged.
+
+The command stops at the first invalid event. With --skip-invalid, it reports each one, sends the others, and
+exits with 1. --dry-run reports them too, but sends nothing.
 
 After a temporary failure or an unknown outcome, the request is retried with the same ids. A file that you
-send twice within the dedup window is accepted once, unless you use --fresh. Events from standard input get
-new ids on each run.
+send twice within the dedup window is accepted once, unless you use --fresh, or change the file, --rate or the
+batch limits in between. Events from standard input get new ids on each run.
 
 With --source, the offset in the input is committed together with the events, and the next run resumes there:
 
@@ -50,9 +57,19 @@ The rest of the input is still sent, and the exit code is then 1. The exit code 
 				return usageError{errors.New("--source allows only one input; send each file separately, with its own source or partition")}
 			}
 
+			if rate != "" {
+				limit, err := spec.ParseRate(rate)
+				if err != nil {
+					return usageError{fmt.Errorf("--%w", err)}
+				}
+				if !cfg.DryRun {
+					cfg.Interval = limit.Interval()
+				}
+			}
+
 			cfg.Channel = list[0]
 			cfg.MaxBytes = int(size)
-			return a.send(cmd.Context(), cfg, list[1:])
+			return a.send(cmd.Context(), cfg, list[1:], skipInvalid)
 		},
 	}
 
@@ -64,13 +81,16 @@ The rest of the input is still sent, and the exit code is then 1. The exit code 
 	f.StringVar(&cfg.EventSource, "event-source", "", "source attribute of plain JSON (default: the channel's)")
 	f.StringVar(&cfg.EventType, "event-type", "", "type attribute of plain JSON (default: the channel's)")
 	f.StringVar(&cfg.EventKey, "event-key", "", "order key of plain JSON (default: from the channel's key_from)")
+	f.BoolVar(&cfg.DryRun, "dry-run", false, "check the events against the channel and count them, without sending any")
+	f.BoolVar(&skipInvalid, "skip-invalid", false, "report invalid events and send the others; the exit code is then 1")
+	f.StringVar(&rate, "rate", "", "maximum number of events, such as 100/s")
 	f.StringVar(&maxBytes, "batch-bytes", maxBytes, "maximum size of one request")
 	f.IntVar(&cfg.MaxEvents, "batch-events", 1000, "maximum number of events in one request")
 	f.DurationVar(&cfg.RetryFor, "retry-for", 2*time.Minute, "how long to retry one request before giving up")
 	return c
 }
 
-func (a *app) send(ctx context.Context, cfg feed.Config, files []string) error {
+func (a *app) send(ctx context.Context, cfg feed.Config, files []string, skipInvalid bool) error {
 	c, err := a.connect()
 	if err != nil {
 		return err
@@ -80,10 +100,27 @@ func (a *app) send(ctx context.Context, cfg feed.Config, files []string) error {
 	ctx, cancel := interruptible(ctx)
 	defer cancel()
 
+	var sender feed.Sender = c
+	if cfg.DryRun {
+		if sender, err = a.newDrySender(ctx, c, cfg.Channel); err != nil {
+			return err
+		}
+	}
+
 	progress := a.progress()
-	cfg.Progress = showSent(progress, inputSize(files))
+	cfg.Progress = showSent(progress, inputSize(files), cfg.DryRun)
 	cfg.Waiting = a.showStall(progress, cfg.RetryFor)
-	f := feed.New(cfg, c)
+	cfg.OneArray = func(name string) {
+		progress.end()
+		a.noteOneArray(name)
+	}
+	if skipInvalid || cfg.DryRun {
+		cfg.Skip = func(invalid *feed.LineError) {
+			progress.end()
+			a.notef("%s", sanitize(invalid.Error()))
+		}
+	}
+	f := feed.New(cfg, sender)
 
 	if len(files) == 0 {
 		files = []string{"-"}
@@ -101,24 +138,36 @@ func (a *app) send(ctx context.Context, cfg feed.Config, files []string) error {
 	}
 	progress.end()
 
-	return a.reportSend(f.Summary(), cfg.Source, failed)
+	return a.reportSend(f.Summary(), cfg, failed)
+}
+
+func (a *app) noteOneArray(name string) {
+	a.notef("warning: %s holds one JSON array, which counts as a single event; %s", name, feed.SplitAdvice)
 }
 
 // errNothingSent has its own exit code. The command keeps no state, so only the caller knows whether an earlier
 // run sent this input, or whether another producer moved the offset.
 var errNothingSent = errors.New("nothing was sent")
 
-func (a *app) reportSend(s feed.Summary, source string, failed error) error {
+func (a *app) reportSend(s feed.Summary, cfg feed.Config, failed error) error {
 	if s.Resumed != "" {
 		a.notef("penstock: skipped the input up to %s (byte:record), the committed offset of source %q; "+
-			"a different input needs its own --source or --partition", s.Resumed, source)
+			"a different input needs its own --source or --partition", s.Resumed, cfg.Source)
 	}
 	if s.Unfinished > 0 {
-		a.notef("penstock: line %d was not sent, because it has no newline yet; if the input is complete, use --close", s.Unfinished)
+		a.notef("penstock: line %d was not sent, because it is incomplete or has no newline yet; if the input is complete, use --close", s.Unfinished)
+	}
+
+	if s.Skipped > 0 {
+		verb := "skipped"
+		if cfg.DryRun {
+			verb = "found"
+		}
+		failed = errors.Join(failed, fmt.Errorf("%s %s", verb, humanize.Count(s.Skipped, "invalid event")))
 	}
 
 	switch {
-	case failed != nil && s.Sent+s.Unknown == 0:
+	case failed != nil && s.Sent+s.Unknown+s.Skipped == 0:
 		// Omit the summary, because a row of zeros would look like a result.
 		return failed
 	case failed != nil:
@@ -137,6 +186,9 @@ func (a *app) reportSend(s feed.Summary, source string, failed error) error {
 		failed = errors.Join(failed, dropped)
 	}
 
+	if cfg.DryRun {
+		return errors.Join(failed, a.printDryRun(s))
+	}
 	return errors.Join(failed, a.print(s, func(w io.Writer) {
 		row(w, "SENT", "ACCEPTED", "DUPLICATES", "POISONED", "RETRIES", "UNKNOWN", "LAST INDEX")
 		row(w, s.Sent, s.Accepted, s.Duplicates, s.Poisoned, s.Retries, s.Unknown, s.LastIndex)
@@ -148,7 +200,7 @@ func (a *app) reportSend(s feed.Summary, source string, failed error) error {
 func (a *app) input(ctx context.Context) io.Reader {
 	if f, ok := a.stdin.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
-			// A regular file never blocks, and has to stay seekable so that a run can resume at its offset.
+			// A regular file never blocks.
 			return f
 		}
 	}
@@ -187,7 +239,7 @@ func (r *cancellableReader) Read(p []byte) (int, error) {
 func inputSize(files []string) (total uint64) {
 	for _, file := range files {
 		size := regularSize(os.Stat(file))
-		if size == 0 || file == "-" {
+		if size == 0 || file == "-" || strings.HasSuffix(file, ".gz") {
 			return 0
 		}
 		total += size
@@ -197,12 +249,17 @@ func inputSize(files []string) (total uint64) {
 
 // showSent returns a callback that shows the progress of sending. It adds one byte per event for the newline. After a
 // resume it omits the bar, because it does not know how much of the input is left.
-func showSent(p *progress, total uint64) func(feed.Summary) {
+func showSent(p *progress, total uint64, dryRun bool) func(feed.Summary) {
+	verb := "sent"
+	if dryRun {
+		verb = "checked"
+	}
+
 	return func(s feed.Summary) {
 		if s.Resumed != "" {
 			total = 0
 		}
-		p.show(s.Bytes+s.Sent, total, fmt.Sprintf("sent %s, %s, %s/s, %d retries",
+		p.show(s.Bytes+s.Sent, total, fmt.Sprintf("%s %s, %s, %s/s, %d retries", verb,
 			humanize.Count(s.Sent, "event"), humanize.Bytes(s.Bytes), humanize.Rate(p.perSecond(s.Sent)), s.Retries))
 	}
 }

@@ -328,15 +328,12 @@ func TestFeedReportsAnUnknownOutcomeWhenItGivesUp(t *testing.T) {
 func TestRejectedEventIsNamedByFileAndLine(t *testing.T) {
 	ordinal := 2
 	c := &cluster{before: func(int) error {
-		return &client.Problem{Problem: apitype.Problem{Type: "urn:penstock:problem:bad-event", Status: 400, Ordinal: &ordinal, Detail: "unexpected end"}}
+		return &client.Problem{Problem: apitype.Problem{Type: "urn:penstock:problem:bad-event", Status: 400, Ordinal: &ordinal, Detail: "event 2: lacks a price"}}
 	}}
-	path := file(t, "a.ndjson", "1\n\n2\n\n{\n4\n")
+	path := file(t, "a.ndjson", "1\n\n2\n\n{}\n4\n")
 	err := New(Config{}, c).File(ctx, path)
-	require.ErrorContains(t, err, path+":5: 400 bad-event: unexpected end")
+	require.ErrorContains(t, err, path+":5: 400 bad-event: lacks a price")
 	require.Equal(t, 1, c.requests, "a rejection is not retried")
-
-	err = New(Config{}, c).File(ctx, file(t, "a.log", "1\n2\n"))
-	require.ErrorContains(t, err, "name it .ndjson")
 }
 
 // The source is killed before the commit and after it, and resumes with another batch size.

@@ -39,8 +39,8 @@ func TestAnUnfinishedLineWaitsForTheNextRun(t *testing.T) {
 
 func TestACutLineDoesNotShareARequest(t *testing.T) {
 	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
-		require.NoError(t, send(Config{}, "1\n"+`{"text":"ha`))
-		require.Equal(t, 2, c.requests)
+		require.ErrorContains(t, send(Config{}, "1\n"+`{"text":"ha`), ":2: invalid JSON")
+		require.Equal(t, []string{"1"}, c.accepted)
 	})
 }
 

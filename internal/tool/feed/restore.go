@@ -61,7 +61,7 @@ func (f *Feed) commit(ctx context.Context, send func() error) error {
 
 // checkOffset fails if the source's offset is below the one that the cluster has confirmed.
 func (f *Feed) checkOffset(ctx context.Context) error {
-	if f.cfg.Source == "" || f.confirmed == 0 {
+	if f.cfg.Source == "" || f.confirmed == 0 || f.cfg.DryRun {
 		return nil
 	}
 
