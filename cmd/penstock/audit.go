@@ -24,9 +24,10 @@ func (a *app) auditCommand() *cobra.Command {
 	var limit int
 	var filter client.AuditOptions
 	c := &cobra.Command{
-		Use:   "audit [list]",
-		Short: "List the audit trail, newest first",
-		Long:  "List the audit trail, newest first. With --output json, each record includes all affected ids and spec changes.",
+		Use:         "audit [list]",
+		Short:       "List the audit trail, newest first",
+		Annotations: csvAnnotation(),
+		Long:        "List the audit trail, newest first. With --output json, each record includes all affected ids and spec changes.",
 
 		// The trail has nothing but this list, so the verb that other commands need is optional here.
 		ValidArgs: []string{"list"},
@@ -51,6 +52,9 @@ func (a *app) auditCommand() *cobra.Command {
 				return err
 			}
 
+			if a.output == "csv" {
+				return a.printAuditCSV(records)
+			}
 			return a.print(map[string]any{"records": records}, fitted(a.output, func(w io.Writer) {
 				row(w, "SEQ", "AT", "ACTOR", "ACTION", "IDS", "RESULT", "DETAIL", "REASON", "REQUEST")
 				for _, r := range records {
@@ -75,6 +79,20 @@ func (a *app) auditCommand() *cobra.Command {
 	c.Flags().Uint64Var(&filter.Before, "before", 0, "show only records that are older than the one with this `SEQ`")
 	c.Flags().BoolVar(&filter.OpenOnly, "open", false, "show only operations without an outcome")
 	return a.withStaleFlag(c)
+}
+
+func (a *app) printAuditCSV(records []apitype.AuditRecord) error {
+	out := newSheet(a.payloadOut(), "seq", "at", "actor", "action", "ids", "result", "detail", "changes", "reason", "request_id")
+	for _, r := range records {
+		if r.Open {
+			r.Result = "open"
+		}
+		err := out.row(r.Seq, r.At, r.Actor, r.Action, strings.Join(r.IDs, "\n"), r.Result, r.Detail, strings.Join(r.Changes, "\n"), r.Reason, r.RequestID)
+		if err != nil {
+			return err
+		}
+	}
+	return out.flush()
 }
 
 // newestAuditRecords returns up to limit matching records, newest first. A limit of 0 returns all that the trail has kept.

@@ -120,7 +120,7 @@ type momentFlags struct {
 
 func addMomentFlags(c *cobra.Command) *momentFlags {
 	m := &momentFlags{cmd: c}
-	c.Flags().StringVar(&m.before, "before", "", "the state just before this time, such as 2027-01-05T14:03:07.25Z (default: the newest)")
+	addTimeFlag(c, &m.before, "before", "instead of the newest state, the one just before this time")
 	c.Flags().Uint64Var(&m.beforeIndex, "before-index", 0, "the state just before this log index")
 	c.Flags().StringVar(&m.clusterID, "cluster-id", "", "cluster id or a prefix of it, if the bucket holds several clusters")
 	c.Flags().StringVar(&m.history, "history", "", "the history to follow, if a clone of the cluster has written to the bucket; the error lists them")
@@ -132,7 +132,7 @@ func (m *momentFlags) given() bool {
 	return m.cmd.Flags().Changed("before") || m.cmd.Flags().Changed("before-index") || m.clusterID != "" || m.history != ""
 }
 
-// request builds the request that the flags describe. It rejects an empty --before or --before-index, because an unset
+// request builds the request that the flags describe. It rejects an empty --before-index, because an unset
 // variable in a script must not select the newest restore point.
 func (m *momentFlags) request(identityFiles []string) (r chain.Request, err error) {
 	r = chain.Request{ClusterID: m.clusterID, BeforeIndex: m.beforeIndex, History: m.history}
@@ -145,9 +145,7 @@ func (m *momentFlags) request(identityFiles []string) (r chain.Request, err erro
 	case byIndex && m.beforeIndex == 0:
 		return r, usageError{errors.New("--before-index: got 0, want a log index")}
 	case byTime:
-		if r.Before, err = time.Parse(time.RFC3339Nano, m.before); err != nil || r.Before.IsZero() {
-			return r, usageError{fmt.Errorf("--before: got %q, want a time with its zone, such as 2027-01-05T14:03:07.25Z", m.before)}
-		}
+		r.Before = pastTime(m.before)
 	}
 
 	r.Identities, err = encryption.LoadIdentities(identityFiles...)

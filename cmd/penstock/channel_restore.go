@@ -107,7 +107,7 @@ If it is interrupted, run it again: it continues where it stopped, and sends not
 	settings := addConfigFlags(c, a.getenv("PENSTOCK_CONFIG"))
 	moment := addMomentFlags(c)
 	identityFiles := addIdentityFlag(c)
-	c.Flags().Lookup("before").Usage = "the state just before this time, such as 2027-01-05T14:03:07.25Z (default: the latest deletion)"
+	c.Flags().Lookup("before").Usage = "instead of the state before the latest deletion, the one just before this time" + timeSpellings
 	c.Flags().Lookup("cluster-id").Usage = "the id of the cluster that wrote the backup (default: the running one)"
 	c.Flags().StringVar(&r.directory, "directory", ".", "directory for the files with the dead letters, and for a temporary copy of the log")
 	c.Flags().StringVar(&r.reason, "reason", "", "reason to record in the audit trail")

@@ -24,18 +24,18 @@ func (a *app) delayedCommand() *cobra.Command {
 }
 
 func addPendingSelector(c *cobra.Command, s *apitype.PendingSelector) {
-	f := c.Flags()
-	f.StringVar(&s.Type, "type", "", "only events of this type, or with a prefix such as order.*")
-	f.StringVar(&s.Since, "since", "", "only events accepted after this time (RFC 3339), or within this duration (2h, 3d)")
-	f.StringVar(&s.Until, "until", "", "only events accepted before this time, or older than this duration")
+	c.Flags().StringVar(&s.Type, "type", "", "only events of this type, or with a prefix such as order.*")
+	addTimeFlag(c, &s.Since, "since", "only events accepted after this time")
+	addTimeFlag(c, &s.Until, "until", "only events accepted before this time")
 }
 
 func (a *app) delayedListCommand() *cobra.Command {
 	var filter client.DelayedFilter
 	c := &cobra.Command{
-		Use:   "list CHANNEL[/EMITTER]",
-		Short: "List delayed events in the order in which they are due",
-		Args:  args(cobra.ExactArgs(1)),
+		Use:         "list CHANNEL[/EMITTER]",
+		Short:       "List delayed events in the order in which they are due",
+		Annotations: csvAnnotation(),
+		Args:        args(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			if filter.Limit < 0 {
 				return usageError{fmt.Errorf("--limit %d: must not be negative; 0 means no limit", filter.Limit)}
@@ -73,6 +73,9 @@ func (a *app) printDelayed(ctx context.Context, c *client.Client, channel string
 		defer a.warn([]string{fmt.Sprintf("these are the next %d; use --limit to see more", limit)})
 	}
 
+	if a.output == "csv" {
+		return a.printDelayedCSV(ctx, c, events)
+	}
 	return a.printPage(map[string]any{"events": events, "truncated": truncated}, func(p *page) {
 		if !isTerminal(a.stdout) {
 			p.format = "wide"
@@ -85,6 +88,24 @@ func (a *app) printDelayed(ctx context.Context, c *client.Client, channel string
 		}
 		p.table(wideOnly(a.output, table, "POSITION"), "TYPE")
 	})
+}
+
+func (a *app) printDelayedCSV(ctx context.Context, c *client.Client, events []apitype.DelayedEvent) error {
+	fetch := eventFetcher{app: a, client: c}
+	defer fetch.warnOfMissing()
+
+	out := newSheet(a.payloadOut(), "id", "channel", "emitter", "position", "accepted_at", "due_at",
+		"event_id", "event_source", "event_type", "data", "data_base64")
+	for _, d := range events {
+		e, err := fetch.at(ctx, d.Channel, d.Position)
+		if err == nil {
+			err = out.row(withData(e, d.ID, d.Channel, d.Emitter, d.Position, d.AcceptedAt, d.DueAt, d.EventID, d.EventSource, d.EventType)...)
+		}
+		if err != nil {
+			return cmp.Or(out.flush(), err)
+		}
+	}
+	return out.flush()
 }
 
 func (a *app) delayedSendCommand() *cobra.Command {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -70,8 +71,8 @@ func addSelector(c *cobra.Command, s *apitype.Selector) {
 	f.StringVar(&s.Key, "event-key", "", keyUsage)
 	f.StringVar(&s.Error, "error", "", "only failures with this status (404), range (4xx) or class (transient)")
 	f.StringVar(&s.Fingerprint, "fingerprint", "", `only this cause, as "penstock dlq" prints it`)
-	f.StringVar(&s.Since, "since", "", "only failures after this time (RFC 3339), or within this duration (2h, 3d)")
-	f.StringVar(&s.Until, "until", "", "only failures before this time, or older than this duration")
+	addTimeFlag(c, &s.Since, "since", "only failures after this time")
+	addTimeFlag(c, &s.Until, "until", "only failures before this time")
 
 	c.PreRunE = func(*cobra.Command, []string) error {
 		if !slices.Contains([]string{"", "dead", statePoison, stateParked, stateRetrying}, s.State) {
@@ -141,7 +142,24 @@ func (a *app) showGroups(ctx context.Context, c *client.Client, s apitype.Select
 	if !all.Complete {
 		defer a.warn([]string{"the node is still fetching some of the responses; try again shortly"})
 	}
-	return a.printPage(all, func(p *page) { p.groups(all, s) })
+	return a.printPage(all, func(p *page) {
+		p.groups(all, s, func(g apitype.Group) bool { return hasReusedID(ctx, c, g) })
+	})
+}
+
+// hasReusedID reports whether the newest event of a group is poison because it reused an id. It only improves the advice, so
+// it reports false if it can't read the event.
+func hasReusedID(ctx context.Context, c *client.Client, g apitype.Group) bool {
+	if g.State != statePoison || g.Example == "" {
+		return false
+	}
+
+	var letter apitype.DeadLetter
+	if raw, err := c.DeadLetter(ctx, g.Example); err != nil || json.Unmarshal(raw, &letter) != nil {
+		return false
+	}
+	e, err := (&eventFetcher{client: c}).at(ctx, g.Channel, letter.Position)
+	return err == nil && e.IsConflict()
 }
 
 // completeGroups asks until the node has fetched all responses, for at most retryTimeout.
@@ -154,7 +172,7 @@ func completeGroups(ctx context.Context, c *client.Client, s apitype.Selector) (
 	}
 }
 
-func (p *page) groups(all apitype.Groups, s apitype.Selector) {
+func (p *page) groups(all apitype.Groups, s apitype.Selector, needsForce func(apitype.Group) bool) {
 	switch {
 	case len(all.Groups) == 0 && s == apitype.Selector{}:
 		p.line(green, "There are no dead letters, and no poison or parked events")
@@ -171,7 +189,7 @@ func (p *page) groups(all apitype.Groups, s apitype.Selector) {
 	}
 	for _, g := range shown {
 		p.endLine()
-		p.group(g, s)
+		p.group(g, s, needsForce(g))
 	}
 	p.endLine()
 
@@ -181,7 +199,7 @@ func (p *page) groups(all apitype.Groups, s apitype.Selector) {
 	p.paragraph("", "Fix the cause before you send events again. To discard them instead, use penstock dlq discard with the same selection and --reason.")
 }
 
-func (p *page) group(g apitype.Group, s apitype.Selector) {
+func (p *page) group(g apitype.Group, s apitype.Selector, needsForce bool) {
 	title := g.Channel + "/" + g.Emitter + ", " + humanize.Count(g.Events, "event")
 	if g.Type != "" {
 		title += fmt.Sprintf(" of %.80s", g.Type)
@@ -192,13 +210,17 @@ func (p *page) group(g apitype.Group, s apitype.Selector) {
 	p.paragraph("  ", g.Reason+" "+quoted(g.Response))
 	p.paragraph("  ", fmt.Sprintf("The first failed %s ago, and the last %s ago.", humanize.Duration(time.Since(g.First)), humanize.Duration(time.Since(g.Last))))
 
+	command := nextCommand(g, s)
 	switch {
 	case g.Selector == nil:
 		p.paragraph("  ", "There are too many causes to show, so select these with --error or --type. This lists the events of all causes:")
 	case g.State == stateRetrying:
 		p.paragraph("  ", "These events are retried automatically. This lists them:")
+	case needsForce:
+		p.paragraph("  ", "An event that reused an id is only sent with --force, which also sends any others in this group that are still invalid:")
+		command += " --force"
 	}
-	p.line(cyan, "    "+nextCommand(g, s))
+	p.line(cyan, "    "+command)
 }
 
 // nextCommand returns the command to suggest for a group, which is usually one that sends its events again.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -11,17 +12,20 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/event"
 	"penstock/internal/humanize"
 )
 
 func (a *app) dlqListCommand() *cobra.Command {
 	f := client.DeadLetterFilter{Events: true}
 	c := &cobra.Command{
-		Use:   "list [CHANNEL[/EMITTER]]",
-		Short: "List dead, poison and parked events",
-		Args:  args(cobra.MaximumNArgs(1)),
+		Use:         "list [CHANNEL[/EMITTER]]",
+		Short:       "List dead, poison and parked events",
+		Annotations: csvAnnotation(),
+		Args:        args(cobra.MaximumNArgs(1)),
 		Long: `List the selected events. For each emitter, the oldest comes first. A parked batch takes one line.
-Output to a file or a pipe is never truncated.`,
+Output to a file or a pipe is never truncated. --output csv adds the data of each line's event, and
+"dlq export --output csv" has a row for every event of a batch.`,
 		RunE: func(cmd *cobra.Command, list []string) error {
 			if f.Limit < 0 {
 				return usageError{fmt.Errorf("--limit %d: must not be negative; 0 means no limit", f.Limit)}
@@ -53,6 +57,9 @@ func (a *app) listLetters(ctx context.Context, c *client.Client, f client.DeadLe
 		defer a.warn([]string{fmt.Sprintf("--limit %d truncated the list; `penstock dlq` counts all", f.Limit)})
 	}
 
+	if a.output == "csv" {
+		return a.printLettersCSV(ctx, c, letters)
+	}
 	return a.printPage(out, func(p *page) {
 		if !isTerminal(a.stdout) {
 			p.format = "wide"
@@ -82,6 +89,37 @@ func letterTable(w io.Writer, letters []apitype.DeadLetter) {
 		row(w, d.ID, d.Channel+"/"+d.Emitter, d.Position, letterState(d), d.Class, statusText(d.Status), d.Attempts+d.Redeliveries, toSeconds(d.DeadLetteredAt), d.Owner,
 			d.EventID, d.EventType, d.Reason)
 	}
+}
+
+func (a *app) printLettersCSV(ctx context.Context, c *client.Client, letters []apitype.DeadLetter) error {
+	fetch := eventFetcher{app: a, client: c}
+	defer fetch.warnOfMissing()
+
+	out := newSheet(a.payloadOut(), letterColumns...)
+	for _, d := range letters {
+		e, err := fetch.at(ctx, d.Channel, d.Position)
+		if err == nil {
+			err = out.row(letterCells(d, e)...)
+		}
+		if err != nil {
+			return cmp.Or(out.flush(), err)
+		}
+	}
+	return out.flush()
+}
+
+var letterColumns = []string{
+	"id", "channel", "emitter", "position", "state", "events", "class", "status", "attempts", "failed_at", "reason",
+	"event_id", "event_source", "event_type", "data", "data_base64",
+}
+
+func letterCells(d apitype.DeadLetter, e *event.Event) []any {
+	var status any = ""
+	if d.Status != 0 {
+		status = d.Status
+	}
+	return withData(e, d.ID, d.Channel, d.Emitter, d.Position, d.State, cmp.Or(d.Selected, d.Events, 1), d.Class, status,
+		d.Attempts+d.Redeliveries, d.DeadLetteredAt, d.Reason, d.EventID, d.EventSource, d.EventType)
 }
 
 func letterState(d apitype.DeadLetter) string {

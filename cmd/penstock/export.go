@@ -20,6 +20,7 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/dlq"
 	"penstock/internal/humanize"
 	"penstock/internal/vfs"
 )
@@ -28,10 +29,11 @@ func (a *app) dlqExportCommand() *cobra.Command {
 	var f client.DeadLetterFilter
 	var file string
 	c := &cobra.Command{
-		Use:   "export [CHANNEL[/EMITTER]]",
-		Short: "Export failed events with their payloads",
-		Args:  args(cobra.MaximumNArgs(1)),
-		Long: `Export dead, poison and parked events as JSON lines, including their payloads. Each event has one line.
+		Use:         "export [CHANNEL[/EMITTER]]",
+		Short:       "Export failed events with their payloads",
+		Annotations: csvAnnotation(),
+		Args:        args(cobra.MaximumNArgs(1)),
+		Long: `Export dead, poison and parked events as JSON lines, or with --output csv, including their payloads. Each event has one line.
 Any node can export those of the whole cluster. If a node with dead letters is down, the command prints what
 the nodes in --addr have, names what is missing, and fails. With --file, a failed export leaves no file.`,
 		RunE: func(cmd *cobra.Command, list []string) error {
@@ -41,10 +43,15 @@ the nodes in --addr have, names what is missing, and fails. With --file, a faile
 			}
 
 			f.Channel, f.Emitter = t.channel, t.emitter
-			if file == "" {
-				return a.export(cmd.Context(), f, a.payloadOut())
+			export := a.export
+			if a.output == "csv" {
+				export = a.exportCSV
 			}
-			return writeNewFile(file, func(w io.Writer) error { return a.export(cmd.Context(), f, w) })
+
+			if file == "" {
+				return export(cmd.Context(), f, a.payloadOut())
+			}
+			return writeNewFile(file, func(w io.Writer) error { return export(cmd.Context(), f, w) })
 		},
 	}
 
@@ -87,6 +94,41 @@ func (a *app) export(ctx context.Context, f client.DeadLetterFilter, w io.Writer
 
 	// Just after an emitter has moved, its former owner still has the records.
 	return nil
+}
+
+func (a *app) exportCSV(ctx context.Context, f client.DeadLetterFilter, w io.Writer) error {
+	out := newSheet(w, letterColumns...)
+	err := a.export(ctx, f, recordSheet{out})
+	return cmp.Or(err, out.flush())
+}
+
+// recordSheet turns dead-letter records into rows. Each Write must be one whole line, as a dedupWriter makes it.
+type recordSheet struct{ out sheet }
+
+func (s recordSheet) Write(line []byte) (int, error) {
+	r, err := dlq.ParseLine(bytes.TrimSuffix(line, []byte("\n")))
+	if err != nil {
+		return 0, fmt.Errorf("invalid dead-letter record: %w", err)
+	}
+
+	d := apitype.DeadLetter{
+		ID:          r.ID,
+		Channel:     r.Channel,
+		Emitter:     r.Emitter,
+		Position:    apitype.Position(r.Position),
+		State:       string(r.State),
+		Class:       r.Class.String(),
+		Status:      r.Status,
+		Attempts:    r.AttemptCount,
+		Reason:      r.Reason,
+		EventID:     r.Event.ID,
+		EventSource: r.Event.Source,
+		EventType:   r.Event.Type,
+	}
+	if !r.At.IsZero() {
+		d.DeadLetteredAt = apitype.Timestamp(r.At.UnixNano())
+	}
+	return len(line), s.out.row(letterCells(d, &r.Event)...)
 }
 
 // exportReachable adds the records that each node in --addr has itself. Its error counts the open dead letters that are still missing.

@@ -139,7 +139,7 @@ message id or its position. If you name the channel, the search reaches further 
 	}
 
 	c.Flags().StringVar(&o.Source, "source", "", "only events with this source attribute")
-	c.Flags().StringVar(&o.Until, "until", "", "search backwards from this long ago (2h, 3d), or from this time (RFC 3339)")
+	addTimeFlag(c, &o.Until, "until", "search backwards from this time")
 	return a.withStaleFlag(c)
 }
 

@@ -29,11 +29,13 @@ func (a *app) searchCommand() *cobra.Command {
 	var o client.SearchOptions
 	var limit int
 	c := &cobra.Command{
-		Use:   "search [CHANNEL[/EMITTER]] [WORD | FIELD=VALUE | EXPRESSION]",
-		Short: "Find events, newest first, with their delivery state at each emitter",
+		Use:         "search [CHANNEL[/EMITTER]] [WORD | FIELD=VALUE | EXPRESSION]",
+		Short:       "Find events, newest first, with their delivery state at each emitter",
+		Annotations: csvAnnotation(),
 		Long: `Search one channel, or all channels that you may read. An event must match all criteria.
 A single argument is a channel if one has that name, and a search term otherwise. Use --word to search for a channel's name.
-With --output json, each line is one event. The exit code is 6 if no event matches, and 1 if none even has the field.`,
+With --output json, each line is one event, and --output csv includes their whole data.
+The exit code is 6 if no event matches, and 1 if none even has the field.`,
 		Example: `  penstock search 4711                       # a word in the data, or an id or a key
   penstock search order=4711 --since 2d      # a field's value, as a number or a string
   penstock search 'data.cents > 1000'        # an expression in CEL
@@ -48,8 +50,8 @@ With --output json, each line is one event. The exit code is 6 if no event match
 	}
 
 	f := c.Flags()
-	f.StringVar(&o.Since, "since", "", "only events accepted after this time (RFC 3339), or within this duration (2h, 3d)")
-	f.StringVar(&o.Until, "until", "", "only events accepted before this time, or older than this duration")
+	addTimeFlag(c, &o.Since, "since", "only events accepted after this time")
+	addTimeFlag(c, &o.Until, "until", "only events accepted before this time")
 	f.StringVar(&o.State, "state", "", "only events in this state at an emitter: "+strings.Join(apitype.SearchStates(), ", "))
 	f.StringVar(&o.Type, "type", "", "only this type, or a prefix such as order.*")
 	f.StringVar(&o.Key, "event-key", "", "only this order key")
@@ -97,6 +99,18 @@ func (a *app) search(ctx context.Context, list []string, o client.SearchOptions,
 	bar := a.progress()
 	defer bar.end()
 
+	show := a.printFound
+	if a.output == "csv" {
+		out := newSheet(a.payloadOut(), "channel", "position", "accepted_at", "id", "source", "type", "subject", "key", "deliveries", "data", "data_base64")
+		if err := out.flush(); err != nil {
+			return ignoreInterrupt(err)
+		}
+
+		fetch := &eventFetcher{app: a, client: c}
+		defer fetch.warnOfMissing()
+		show = func(channel string, e *apitype.FoundEvent) error { return writeFound(ctx, out, fetch, channel, e) }
+	}
+
 	var progress client.SearchProgress
 	found := 0
 	for step, err := range c.SearchAll(ctx, channels, o) {
@@ -110,7 +124,7 @@ func (a *app) search(ctx context.Context, list []string, o client.SearchOptions,
 		}
 
 		bar.end()
-		if err := a.printFound(step.Channel, step.Event); err != nil {
+		if err := show(step.Channel, step.Event); err != nil {
 			return ignoreInterrupt(err)
 		}
 		found++
@@ -223,6 +237,18 @@ func (a *app) printFound(channel string, e *apitype.FoundEvent) error {
 	_, err := fmt.Fprintf(a.stdout, "%s  %s  %s  %s\n  %s\n  %s\n",
 		toSeconds(e.AcceptedAt), place, sanitize(e.Type), sanitize(e.ID), sanitize(states), sanitize(data))
 	return err
+}
+
+func writeFound(ctx context.Context, out sheet, fetch *eventFetcher, channel string, found *apitype.FoundEvent) error {
+	// A search returns only the start of the data.
+	e, err := fetch.at(ctx, channel, found.Position)
+	if err != nil {
+		return err
+	}
+
+	states := strings.Join(mapSlice(found.Deliveries, deliveryText), ", ")
+	err = out.row(withData(e, channel, found.Position, found.AcceptedAt, found.ID, found.Source, found.Type, found.Subject, found.Key, states)...)
+	return cmp.Or(err, out.flush())
 }
 
 func deliveryText(d apitype.DeliverySummary) string {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,27 +21,23 @@ import (
 )
 
 func (a *app) tailCommand() *cobra.Command {
-	var from string
+	var from, since string
 	var o client.TailOptions
-	var since time.Duration
 	var limit int
 	c := &cobra.Command{
-		Use:   "tail CHANNEL",
-		Short: "Print the committed events of a channel, in order",
+		Use:         "tail CHANNEL",
+		Short:       "Print the committed events of a channel, in order",
+		Annotations: csvAnnotation(),
 		Long: `Print committed events in order, starting at the oldest readable event or at --from. Times show when each was accepted.
-With --output json, each line is a structured CloudEvent with the extensions penstockindex and penstockordinal.`,
+With --output json, each line is a structured CloudEvent with the extensions penstockindex and penstockordinal.
+With --output csv, each row has an event's attributes and its whole data.`,
 		Args: args(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			if limit < 0 {
 				return usageError{fmt.Errorf("--limit %d: must not be negative; 0 means no limit", limit)}
 			}
-			if since < 0 {
-				return usageError{fmt.Errorf("--since %s: want a positive duration", since)}
-			}
 
-			if since > 0 {
-				o.Since = time.Now().Add(-since)
-			}
+			o.Since = pastTime(since)
 			if from != "" {
 				p, err := a.startOfTail(cmd.Context(), list[0], from)
 				if err != nil {
@@ -55,7 +52,7 @@ With --output json, each line is a structured CloudEvent with the extensions pen
 	}
 
 	c.Flags().StringVar(&from, "from", "", "start at the event with this id, or at this position; a number is always a position")
-	c.Flags().DurationVar(&since, "since", 0, "skip events older than this, such as 5m or 2d")
+	addTimeFlag(c, &since, "since", "only events accepted after this time")
 	c.Flags().BoolVarP(&o.Follow, "follow", "f", false, "keep waiting for new events")
 	c.Flags().IntVarP(&limit, "limit", "n", 0, "stop after this many events; 0 means no limit")
 	return c
@@ -102,13 +99,22 @@ func (a *app) tail(ctx context.Context, channel string, o client.TailOptions, li
 
 // printEvents stops after limit events, unless that is 0. If live is set, it shows each event as it arrives.
 func (a *app) printEvents(out *bufio.Writer, events iter.Seq2[client.TailEvent, error], live bool, limit int) error {
+	show := func(e client.TailEvent) error { return a.printEvent(out, e) }
+	if a.output == "csv" {
+		rows := newSheet(out, "position", "accepted_at", "id", "source", "type", "subject", "key", "time", "content_type", "data", "data_base64")
+		if err := rows.flush(); err != nil {
+			return err
+		}
+		show = func(e client.TailEvent) error { return writeEvent(rows, e) }
+	}
+
 	shown := 0
 	for e, err := range events {
 		if err != nil {
 			return err
 		}
 
-		if err := a.printEvent(out, e); err != nil {
+		if err := show(e); err != nil {
 			return err
 		}
 		if live {
@@ -123,6 +129,16 @@ func (a *app) printEvents(out *bufio.Writer, events iter.Seq2[client.TailEvent, 
 		}
 	}
 	return nil
+}
+
+func writeEvent(out sheet, line client.TailEvent) error {
+	e, err := event.ParseStructured(line.Raw)
+	if err != nil {
+		return fmt.Errorf("event at %s: %w", line.Position, err)
+	}
+
+	err = out.row(withData(&e, line.Position, line.AcceptedAt, e.ID, e.Source, e.Type, e.Subject, e.OrderKey(), e.Time, e.DataContentType)...)
+	return cmp.Or(err, out.flush())
 }
 
 // ignoreInterrupt treats an interrupt and a closed pipe as success.

@@ -11,11 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"penstock/internal/spec"
 	"penstock/node/access"
 )
 
-const expiresHelp = "when the token expires: a duration such as 90d, a date such as 2030-01-31, a time in RFC 3339, or never"
+const expiresHelp = "when the token expires: a duration such as 90d, a date (its start in UTC), a time with its zone, or never"
 
 // expiryOf converts the value of --expires to the RFC 3339 time that an entry stores, or to "" for no expiry.
 func expiryOf(flag string, now time.Time) (string, error) {
@@ -23,19 +22,21 @@ func expiryOf(flag string, now time.Time) (string, error) {
 		return "", nil
 	}
 
-	at, timeErr := access.ParseExpiry(flag)
-	if timeErr != nil {
-		d, err := spec.ParseDuration(flag)
-		if err != nil {
-			return "", usageError{fmt.Errorf("--expires: %w; or else %w", err, timeErr)}
-		}
-		at = now.Add(d.Duration())
+	m, err := parseMoment(flag)
+	if err != nil {
+		return "", usageError{fmt.Errorf("--expires: got %q, %w", flag, err)}
 	}
 
+	at := m.after(now)
 	if !at.After(now) {
 		return "", usageError{fmt.Errorf("--expires %s: want a time in the future", flag)}
 	}
-	return at.UTC().Format(time.RFC3339), nil
+
+	stored := at.UTC().Format(time.RFC3339)
+	if _, err := access.ParseExpiry(stored); err != nil {
+		return "", usageError{fmt.Errorf("--expires %s: %w", flag, err)}
+	}
+	return stored, nil
 }
 
 // rotation holds the flags of "token rotate".
