@@ -17,7 +17,6 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/internal/spec"
-	"penstock/internal/testkit/bubble"
 	"penstock/node/config"
 	"penstock/node/storage"
 	"penstock/node/storage/backup"
@@ -171,9 +170,8 @@ func runOnBuckets(t *testing.T, cfg config.Config, backups *memoryBucket, log bu
 	opts.GossipKeys = [][]byte{make([]byte, 32)}
 	n, err := open(t.Context(), cfg, opts.withDefaults(cfg))
 	require.NoError(t, err)
-	listener := bubble.Listen(t, cfg.Node.HTTP)
 	go func() {
-		r.done <- n.serve(ctx, listener, nil)
+		r.done <- n.serve(ctx, nil)
 		close(r.done)
 	}()
 	e := exposed{r, n}

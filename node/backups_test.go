@@ -45,9 +45,8 @@ func startExposed(t *testing.T, cfg config.Config) exposed {
 	opts.Stdout = &r.stdout
 	n, err := open(t.Context(), cfg, opts.withDefaults(cfg))
 	require.NoError(t, err)
-	listener := bubble.Listen(t, cfg.Node.HTTP)
 	go func() {
-		r.done <- n.serve(ctx, listener, nil)
+		r.done <- n.serve(ctx, nil)
 		close(r.done)
 	}()
 	e := exposed{r, n}

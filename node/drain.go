@@ -20,10 +20,11 @@ const (
 	shutdownTimeout = time.Second
 )
 
-// Each phase of a drain gets a share of its time: uploads, attempts in flight, committing outcomes, and
+// Each phase of a drain gets a share of its time: uploads and inbound webhooks, attempts in flight, committing outcomes, and
 // handing over emitters. Aborting an upload, attempt or handover does not fail the drain, so a short drain
 // aborts them early.
 func uploadTimeout(drain time.Duration) time.Duration      { return min(uploadGrace, drain/4) }
+func webhookTimeout(drain time.Duration) time.Duration     { return drain / 4 }
 func emitterGrace(drain time.Duration) time.Duration       { return min(2*time.Second, drain/8) }
 func handoverGrace(drain time.Duration) time.Duration      { return min(10*time.Second, drain/3) }
 func emitterFlush(drain time.Duration) time.Duration       { return min(5*time.Second, drain/4) }
@@ -45,9 +46,10 @@ func (n *Node) delayDrain() {
 	}
 }
 
-// drain stops the node in the order required by docs/internals/design/interfaces.md#clean-shutdown. It rejects new work, finishes
-// accepted requests, commits known outcomes, transfers leadership, and syncs the log and checkpoint. Only then does it
-// write the clean-stop marker. If it runs out of time, the node exits with code 14 and no marker.
+// drain stops the node in the order required by docs/internals/design/interfaces.md#clean-shutdown. It refuses new connections
+// and rejects new work, finishes accepted requests and inbound webhooks, commits known outcomes, transfers leadership, and syncs
+// the log and checkpoint. Only then does it write the clean-stop marker. If it runs out of time, the node exits with code 14
+// and no marker.
 func (n *Node) drain(servers []*http.Server, stopLoops func(), loopsDone <-chan struct{}) error {
 	limit := time.Duration(n.cfg.Drain)
 	n.log.Info("draining", "limit", limit.String())
@@ -133,10 +135,22 @@ func (n *Node) hurryWith(ctx context.Context, cancel context.CancelFunc) (stop f
 }
 
 // finishRequests waits for all accepted requests. After the grace period it aborts unfinished uploads, and
-// tells their clients that nothing was committed.
+// tells their clients that nothing was committed. Inbound webhooks get longer, because their senders may never retry.
 func (n *Node) finishRequests(ctx context.Context) error {
 	grace := time.AfterFunc(uploadTimeout(time.Duration(n.cfg.Drain)), n.api.CutBodies)
 	defer grace.Stop()
+
+	webhooks, cancel := context.WithTimeout(ctx, webhookTimeout(time.Duration(n.cfg.Drain)))
+	defer cancel()
+	go func() {
+		select {
+		case <-n.opts.Hurry:
+			cancel()
+		case <-webhooks.Done():
+		}
+	}()
+	n.port.listener.Retire(webhooks, n.port.server)
+
 	return n.api.WaitDrained(ctx)
 }
 

@@ -44,6 +44,6 @@ func TestDrainSucceedsIfOnlyTheHandoverTimesOut(t *testing.T) {
 // The phases of a drain fit into it one after the other, however short it is.
 func TestThePhasesOfADrainFitIntoIt(t *testing.T) {
 	for _, drain := range []time.Duration{time.Second, 3 * time.Second, 10 * time.Second, 30 * time.Second, time.Hour} {
-		require.LessOrEqual(t, uploadTimeout(drain)+emitterGrace(drain)+emitterFlush(drain)+leaveTimeout(drain), drain, drain)
+		require.LessOrEqual(t, max(uploadTimeout(drain), webhookTimeout(drain))+emitterGrace(drain)+emitterFlush(drain)+leaveTimeout(drain), drain, drain)
 	}
 }

@@ -31,6 +31,7 @@ import (
 	"penstock/internal/formats"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
+	"penstock/internal/vnet"
 	"penstock/node/config"
 	"penstock/node/dispatch/owner"
 	"penstock/node/dispatch/routing"
@@ -357,13 +358,27 @@ func opened(t *testing.T, cfg config.Config) *Node {
 func TestAFailedListenerIsDrainedLikeASignal(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := single(t)
-		n := opened(t, cfg)
 		broken := errors.New("too many open files, for good")
-		err := n.serve(context.Background(), &failing{Listener: bubble.Listen(t, "127.0.0.1:0"), err: broken}, nil)
+		err := runNodeWith(t, cfg, func(o *Options) { o.Network = failingPort{o.Network, cfg.Node.HTTP, broken} }).wait()
 		require.ErrorIs(t, err, broken)
 		require.Equal(t, 1, ExitCode(err))
 		require.FileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName), "nothing was left undone")
 	})
+}
+
+// failingPort is a network whose listener at one address accepts nothing.
+type failingPort struct {
+	vnet.Network
+	address string
+	err     error
+}
+
+func (f failingPort) Listen(config net.ListenConfig, address string) (net.Listener, error) {
+	l, err := f.Network.Listen(config, address)
+	if err != nil || address != f.address {
+		return l, err
+	}
+	return &failing{Listener: l, err: f.err}, nil
 }
 
 type failing struct {

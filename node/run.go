@@ -147,37 +147,31 @@ func (o Options) withDefaults(cfg config.Config) Options {
 	return o
 }
 
-// run opens the ports for clients and serves them. The HTTP port is free again, because open has stopped the startup server.
+// run opens the other ports for clients, and serves them all.
 func (n *Node) run(ctx context.Context) error {
-	listener, err := n.opts.Network.Listen(net.ListenConfig{}, n.cfg.Node.HTTP)
-	if err != nil {
-		return errors.Join(listenError("node.http", n.cfg.Node.HTTP, err), n.close())
-	}
-
 	stopDebug, err := n.startDebug()
 	if err != nil {
-		return errors.Join(err, listener.Close(), n.close())
+		return errors.Join(err, n.close())
 	}
 	defer stopDebug()
 
 	var sqs net.Listener
 	if addr := n.cfg.Node.SQS; addr != "" {
 		if sqs, err = n.opts.Network.Listen(net.ListenConfig{}, addr); err != nil {
-			return errors.Join(listenError("node.sqs", addr, err), listener.Close(), n.close())
+			return errors.Join(listenError("node.sqs", addr, err), n.close())
 		}
 	}
 
-	return n.serve(ctx, listener, sqs)
+	return n.serve(ctx, sqs)
 }
 
 // serve serves until ctx ends, a listener fails or the node is removed. It then drains the node. sqs may be nil.
-func (n *Node) serve(ctx context.Context, listener, sqs net.Listener) error {
-	server := n.server(n.withConsole(n.api, n.cookieSecrets), n.clientName, n.api.Longest())
-	servers := []*http.Server{server}
-	served := make(chan error, 2)
-	info := Info{NodeID: n.cfg.Node.ID, HTTP: listener.Addr().String()}
+func (n *Node) serve(ctx context.Context, sqs net.Listener) error {
+	servers := []*http.Server{n.port.server}
+	served := make(chan error, 1) // of the SQS port
+	limited := n.port.listener
+	info := Info{NodeID: n.cfg.Node.ID, HTTP: limited.Addr().String()}
 
-	limited := listen.Limit(listener, listen.LimitsOf(n.cfg.Limits))
 	n.descriptors = listen.NewDescriptors()
 	n.listeners = []*listen.Listener{limited}
 	n.registry.MustRegister(limited.Metrics()...)
@@ -189,19 +183,21 @@ func (n *Node) serve(ctx context.Context, listener, sqs net.Listener) error {
 	}
 
 	n.fitConnections()
-	go func() { served <- n.tls.http.Serve(server, limited, listen.Serve) }()
+	n.port.setHandler(n.withConsole(n.api, n.cookieSecrets))
 
 	// The loops outlive ctx, because the drain first finishes the accepted requests, some of which wait for an emitter.
 	background, stop := context.WithCancel(context.Background())
 	defer stop()
 	done := n.startLoops(background)
 	go n.announce(background, info)
-	attrs := []any{"http", listener.Addr().String(), "delivery_memory", humanize.Bytes(uint64(n.storage.Memory.Delivery))}
+	attrs := []any{"http", info.HTTP, "delivery_memory", humanize.Bytes(uint64(n.storage.Memory.Delivery))}
 	n.log.Info("node started", append(attrs, n.origin()...)...)
 
 	select {
 	case <-ctx.Done():
 		n.delayDrain()
+	case <-n.port.stopped:
+		return errors.Join(fmt.Errorf("serve HTTP: %w", n.port.err), n.drain(servers, stop, done))
 	case err := <-served:
 		return errors.Join(fmt.Errorf("serve HTTP: %w", err), n.drain(servers, stop, done))
 	case err := <-n.removed:
@@ -241,11 +237,16 @@ func (n *Node) server(handler http.Handler, clientName func(*http.Request) strin
 
 // announce calls Options.Ready when the node first becomes ready.
 func (n *Node) announce(ctx context.Context, info Info) {
-	tick := time.NewTicker(20 * time.Millisecond)
+	tick := time.NewTicker(readyPoll)
 	defer tick.Stop()
+
+	// Webhooks stop waiting for a node that takes longer, which may be able to forward them although it is not ready.
+	impatient := time.AfterFunc(startHold, func() { n.port.starting.Store(false) })
+	defer impatient.Stop()
 
 	for {
 		if n.ready() == nil {
+			n.port.starting.Store(false)
 			n.log.Info("node ready", "http", info.HTTP)
 			info.Progress = n.liveness()
 			n.opts.Ready(info)

@@ -2,16 +2,12 @@ package node
 
 import (
 	"context"
-	"errors"
-	"net"
-	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"penstock/internal/loop"
 	"penstock/node/api"
-	"penstock/node/api/listen"
 	"penstock/wal/bucket"
 )
 
@@ -24,7 +20,6 @@ const progressInterval = 10 * time.Second
 type startup struct {
 	node   *Node
 	api    *api.Standby
-	server *http.Server
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 	part   atomic.Pointer[string] // the part being opened; nil on a standby
@@ -34,21 +29,20 @@ type startup struct {
 // serve opens the port. If it succeeds, the caller must call stop.
 func (s *startup) serve() error {
 	n := s.node
-	listener, err := n.opts.Network.Listen(net.ListenConfig{}, n.cfg.Node.HTTP)
-	if err != nil {
-		return listenError("node.http", n.cfg.Node.HTTP, err)
+	s.api = api.NewStandby(n.cfg.Node.ID, n.access, n.cfg.Auth.OpenMetrics, n.registry)
+	if err := n.openPort(n.withConsole(s.api, noSecrets)); err != nil {
+		return err
 	}
 	n.log.Info("node starting", "version", n.opts.Version)
 
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
-	s.api = api.NewStandby(n.cfg.Node.ID, n.access, n.cfg.Auth.OpenMetrics, n.registry)
-	s.server = n.server(n.withConsole(s.api, noSecrets), n.clientName, time.Duration(n.cfg.Limits.Request))
 
 	s.wg.Go(func() {
-		limited := listen.Limit(listener, listen.LimitsOf(n.cfg.Limits))
-		if err := n.tls.http.Serve(s.server, limited, listen.Serve); !errors.Is(err, http.ErrServerClosed) {
-			n.log.Error("the HTTP port has failed during the start", "error", err)
+		select {
+		case <-n.port.stopped:
+			n.log.Error("the HTTP port has failed during the start", "error", n.port.err)
+		case <-ctx.Done():
 		}
 	})
 
@@ -70,6 +64,7 @@ func (s *startup) refresh(ctx context.Context) {
 func (s *startup) enter(part string) {
 	s.part.Store(&part)
 	s.api.SetOpening(part)
+	s.node.port.starting.Store(true)
 }
 
 func (s *startup) logProgress(ctx context.Context) {
@@ -89,6 +84,7 @@ func (s *startup) standBy(h bucket.Head) {
 	}
 
 	s.part.Store(nil)
+	s.node.port.starting.Store(false) // a webhook must go on to the active node at once
 	self := bucket.ActiveNode{Node: s.node.cfg.Node.ID, Address: s.node.cfg.HTTPAdvertise()}
 	s.api.SetActiveNode(h.ActiveNode.Node, h.ActiveNode.Address, h.ActiveNode == self)
 	s.node.log.Info("this node is a standby", "active_node", h.ActiveNode.Node, "active_http", h.ActiveNode.Address, "epoch", h.Epoch)
@@ -99,9 +95,8 @@ func (s *startup) standBy(h bucket.Head) {
 	s.epoch = h.Epoch
 }
 
-// stop frees the port. It does not wait for requests, because a slow client must not delay the start or a take-over.
+// stop ends the background work. The port stays open.
 func (s *startup) stop() {
 	s.cancel()
-	_ = s.server.Close()
 	s.wg.Wait()
 }

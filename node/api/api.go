@@ -165,7 +165,10 @@ func (a *API) SetTimeout(d time.Duration) { a.limit.Store(int64(d)) }
 
 // Longest returns the maximum duration of a request, which is that of a waiting tail. The HTTP server uses it as
 // its read and write timeout.
-func (a *API) Longest() time.Duration { return a.timeout() + maxTailWait + maxTailWrite }
+func (a *API) Longest() time.Duration { return LongestRequest(a.timeout()) }
+
+// LongestRequest is API.Longest for an API with that timeout.
+func LongestRequest(timeout time.Duration) time.Duration { return timeout + maxTailWait + maxTailWrite }
 
 // New returns an API and registers its metrics. timeout is the deadline of a request, which a client may shorten with
 // ?timeout=.

@@ -12,7 +12,7 @@ import (
 )
 
 // drainState lets a shutdown respond to every accepted request. New writes are rejected, and running ones finish.
-// Unfinished uploads are interrupted and reported as not committed.
+// Unfinished uploads are interrupted and reported as not committed. Inbound webhooks are exempt from all this.
 type drainState struct {
 	// begun ends when the drain starts. idle is closed when the last accepted request has ended after that.
 	begun     context.Context
@@ -150,8 +150,9 @@ func (d *drainState) quiet() <-chan struct{} {
 }
 
 // accepted wraps the handler of a write. The node responds to an accepted write before it stops, and accepts none
-// during a drain. The body must arrive within the request's timeout.
+// during a drain.
 func (a *API) accepted(h http.HandlerFunc) http.HandlerFunc {
+	h = a.paced(h, &a.drain)
 	return func(w http.ResponseWriter, r *http.Request) {
 		if !a.drain.enter() {
 			w.Header().Set("Connection", "close") // the body is not read
@@ -161,6 +162,13 @@ func (a *API) accepted(h http.HandlerFunc) http.HandlerFunc {
 		}
 		defer a.drain.leave()
 
+		h(w, r)
+	}
+}
+
+// paced wraps a handler whose body must arrive within the request's timeout. drain may interrupt the upload, unless it is nil.
+func (a *API) paced(h http.HandlerFunc, drain *drainState) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
 		timeout, err := timeoutOf(r, a.timeout())
 		if err != nil {
 			badRequest(err.Error()).notCommitted().write(w)
@@ -170,12 +178,12 @@ func (a *API) accepted(h http.HandlerFunc) http.HandlerFunc {
 		if hasBody(r) {
 			body := &pacedBody{
 				ReadCloser: r.Body,
-				drain:      &a.drain,
+				drain:      drain,
 				rc:         http.NewResponseController(w),
 				begun:      time.Now(),
 				timeout:    timeout,
 			}
-			defer a.drain.reading(body.rc, body.deadline())()
+			defer body.begin()()
 			r.Body = body
 		}
 
@@ -190,7 +198,7 @@ const minUploadRate = 16 << 10
 // therefore holds its admission for less time than an honest one.
 type pacedBody struct {
 	io.ReadCloser
-	drain   *drainState
+	drain   *drainState // nil if no drain interrupts the upload
 	rc      *http.ResponseController
 	begun   time.Time
 	timeout time.Duration
@@ -204,13 +212,31 @@ func (b *pacedBody) deadline() time.Time {
 	return b.begun.Add(min(b.timeout, b.timeout/2+earned))
 }
 
+// begin sets the first deadline. The caller must call done when the request ends.
+func (b *pacedBody) begin() (done func()) {
+	if b.drain != nil {
+		return b.drain.reading(b.rc, b.deadline())
+	}
+
+	b.setDeadline()
+	return func() {}
+}
+
+func (b *pacedBody) setDeadline() {
+	if b.drain != nil {
+		b.drain.extend(b.rc, b.deadline())
+		return
+	}
+	_ = b.rc.SetReadDeadline(b.deadline()) // fails only without a connection
+}
+
 func (b *pacedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.bytesRead += int64(n)
 
 	if b.bytesRead-b.extendedAt >= minUploadRate/8 && err == nil {
 		b.extendedAt = b.bytesRead
-		b.drain.extend(b.rc, b.deadline())
+		b.setDeadline()
 	}
 	return n, err
 }
@@ -218,10 +244,13 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 // AnnounceStop makes /readyz fail, and closes each connection after its next response. All requests are still served.
 func (a *API) AnnounceStop() { a.drain.announced.Store(true) }
 
-// BeginDrain makes /readyz fail, rejects new writes with 503, and ends waiting tails.
-func (a *API) BeginDrain() { a.drain.begin() }
+// BeginDrain does what AnnounceStop does, rejects new writes with 503, and ends waiting tails. Inbound webhooks are still served.
+func (a *API) BeginDrain() {
+	a.AnnounceStop()
+	a.drain.begin()
+}
 
-// CutBodies interrupts running uploads. Each gets a 503 and is certainly not committed.
+// CutBodies interrupts running uploads, except those of inbound webhooks. Each gets a 503 and is certainly not committed.
 func (a *API) CutBodies() { a.drain.cutBodies() }
 
 // WaitDrained returns once every accepted request has got its response, or with ctx's error.

@@ -19,7 +19,11 @@ import (
 // and takes no shared resource before the caller is authorized.
 func (a *API) guard(r route) http.Handler {
 	handle := r.handle.serve
-	if r.change {
+	switch {
+	case r.takes == fromWebhooks:
+		// A drain neither rejects nor interrupts a webhook. The port stops bringing them instead (listen.Listener.Retire).
+		handle = a.paced(handle, nil)
+	case r.change:
 		handle = a.accepted(handle)
 	}
 

@@ -28,7 +28,7 @@ func (a clusterAPI) readyz(r *http.Request) (apitype.Health, *problem) {
 	if err != nil && !mayView(a.deps.Access, r) {
 		err = errors.New("see this node's log for the reason, or send a token with the viewer role")
 	}
-	if a.drain.announced.Load() || a.drain.draining() {
+	if a.drain.announced.Load() {
 		err = errors.New("shutting down")
 	}
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"penstock/event"
@@ -20,11 +21,18 @@ type inboundAPI struct {
 	uploads *uploads
 }
 
+// IsInbound reports whether the request is for a channel's inbound URL. It is for code that runs before the router.
+func IsInbound(r *http.Request) bool {
+	rest, ok := strings.CutPrefix(r.URL.Path, "/v1/channels/")
+	_, below, _ := strings.Cut(rest, "/")
+	return ok && below == "inbound"
+}
+
 // receive returns 200 only after the event is committed, like ingest.
 func (a inboundAPI) receive(w http.ResponseWriter, r *http.Request) {
 	if prob := a.serve(w, r); prob != nil {
 		closeUnread(w, r)
-		prob.write(w)
+		prob.forSender().write(w)
 	}
 }
 
@@ -35,7 +43,7 @@ func (a inboundAPI) probe(w http.ResponseWriter, r *http.Request) {
 
 	reply, err := a.deps.Ingest.ProbeWebhook(ctx, r.PathValue("channel"), queryOf(r))
 	if err != nil {
-		a.unauthenticatedProblem(err).write(w)
+		a.unauthenticatedProblem(err).forSender().write(w)
 		return
 	}
 
@@ -71,7 +79,7 @@ func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
 		return readWebhook(&webhook, uploadBody{request.Body(ctx, r.Body), ctx, upload}, a.deps.Ingest.Limits())
 	})
 	if err != nil {
-		return a.uploadProblem(w, err)
+		return a.readProblem(w, err)
 	}
 
 	webhook.Received = time.Now()

@@ -44,7 +44,7 @@ func TestInboundWebhooksOfOneIPv6NetworkHaveOneQuota(t *testing.T) {
 		_, capacity = s.api.deps.Ingest.Webhooks.Enter("2001:db8::/64")
 	}
 	signature := "X-Hub-Signature-256: sha256=" + hexMAC("x", "{}")
-	s.call("POST", inboundPath, "{}", jsonType, signature, "RemoteAddr: [2001:db8::7]:1").problem(429, "overloaded")
+	s.call("POST", inboundPath, "{}", jsonType, signature, "RemoteAddr: [2001:db8::7]:1").problem(503, "overloaded")
 	s.call("POST", inboundPath, "{}", jsonType, signature, "RemoteAddr: [2001:db8:0:1::7]:1").ok(nil)
 }
 

@@ -284,7 +284,7 @@ func TestInboundOpensNothingElse(t *testing.T) {
 	for i, capacity := 0, true; capacity; i++ {
 		_, capacity = s.api.deps.Ingest.Webhooks.Enter(fmt.Sprint("unauthenticated caller ", i))
 	}
-	s.fromGitHub("x", "{}").problem(429, "overloaded")
+	s.fromGitHub("x", "{}").problem(503, "overloaded")
 	s.call("POST", ordersPath, "{}", jsonType, "Authorization: Bearer "+tokens["producer"]).ok(nil)
 }
 
@@ -324,7 +324,7 @@ func TestAStalledUploadGivesWayToASignedWebhook(t *testing.T) {
 			var status int
 			_, err := fmt.Fscanf(unauthenticated, "HTTP/1.1 %d", &status)
 			require.NoError(t, err)
-			require.Equal(t, 429, status)
+			require.Equal(t, 503, status)
 		})
 	}
 }

@@ -103,13 +103,20 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 	return response, nil
 }
 
-// uploadProblem converts an error from reading a body. It closes the connection instead of reading the rest.
+// uploadProblem is readProblem for a body that a drain may interrupt.
 func (a ingestAPI) uploadProblem(w http.ResponseWriter, err error) *problem {
-	w.Header().Set("Connection", "close")
-	switch {
-	case a.drain.draining() && errors.Is(err, os.ErrDeadlineExceeded):
+	if a.drain.draining() && errors.Is(err, os.ErrDeadlineExceeded) {
+		w.Header().Set("Connection", "close")
 		return newProblem(http.StatusServiceUnavailable, apitype.KindShuttingDown, "shutting down",
 			"the shutdown interrupted the upload").notCommitted()
+	}
+	return a.readProblem(w, err)
+}
+
+// readProblem converts an error from reading a body. It closes the connection instead of reading the rest.
+func (a ingestAPI) readProblem(w http.ResponseWriter, err error) *problem {
+	w.Header().Set("Connection", "close")
+	switch {
 	case errors.Is(err, ingest.ErrNoCapacity):
 		return a.ingestProblem(a.deps.Ingest.NoCapacityError())
 	case isBusy(err):

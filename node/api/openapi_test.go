@@ -173,12 +173,13 @@ func (d described) operation(t *testing.T, types *schemas, r route) object {
 
 // statusesOf lists what a route can return because of its declaration.
 func statusesOf(r route) []int {
-	out := []int{200, 400, 414, 429, 431, 500, 503}
+	out := []int{200, 400, 414, 431, 500, 503}
 	add := func(applies bool, statuses ...int) {
 		if applies {
 			out = append(out, statuses...)
 		}
 	}
+	add(!strings.HasSuffix(r.pattern, "/inbound"), 429)
 	add(!r.need.Public(), 401, 403)
 	add(strings.Contains(r.pattern, "{"), 404)
 	add(r.body != 0, 408)

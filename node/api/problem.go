@@ -61,6 +61,15 @@ func badRequest(detail string) *problem {
 	return newProblem(http.StatusBadRequest, apitype.KindBadRequest, "bad request", detail)
 }
 
+// forSender adapts a problem to the inbound URL, where overload is a 503. Some senders retry only after a 5xx, and a
+// proxy then tries another node.
+func (p *problem) forSender() *problem {
+	if p.Status == http.StatusTooManyRequests {
+		p.Status = http.StatusServiceUnavailable
+	}
+	return p
+}
+
 // write sends the problem. Every 429 and 503 has a Retry-After (P8). Write errors are ignored, because they mean
 // that the client is gone.
 func (p *problem) write(w http.ResponseWriter) {
@@ -82,10 +91,14 @@ func (p *problem) write(w http.ResponseWriter) {
 	_ = json.NewEncoder(w).Encode(p)
 }
 
-// RejectConnection returns 429 on a connection above the limit, and closes it.
-func RejectConnection(w http.ResponseWriter) {
+// RejectConnection reports overload on a connection above the limit, and closes it.
+func RejectConnection(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Connection", "close")
-	newProblem(http.StatusTooManyRequests, apitype.KindOverloaded, "overloaded", "too many connections are open").notCommitted().write(w)
+	p := newProblem(http.StatusTooManyRequests, apitype.KindOverloaded, "overloaded", "too many connections are open").notCommitted()
+	if IsInbound(r) {
+		p.forSender()
+	}
+	p.write(w)
 }
 
 // RejectHead responds to a request whose head exceeds a limit, and closes the connection. what names the things that the

@@ -31,7 +31,7 @@ type route struct {
 	// body limits the body's size on the wire. 0 means no body, and eventsBody means limits.body_bytes.
 	body int64
 
-	// change marks a write. A stopping node finishes running writes and rejects new ones.
+	// change marks a write. A stopping node finishes running writes and rejects new ones other than inbound webhooks.
 	change bool
 	// action names the route in the audit record of a 403.
 	action string

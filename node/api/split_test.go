@@ -92,7 +92,7 @@ func TestTheElementsOfAWebhookCountForTheLimitOfMemory(t *testing.T) {
 	other, _ := s.api.deps.Ingest.Webhooks.Enter("other")
 	require.True(t, other.Resize(1))
 	s.fromGitHub("secret", twoAlerts).ok(nil)
-	s.fromGitHub("secret", many).problem(429, "overloaded")
+	s.fromGitHub("secret", many).problem(503, "overloaded")
 	other.Leave()
 	require.Equal(t, 10_000, s.fromGitHub("secret", many).counts()[0], "the only request may exceed the limit")
 	_, reserved := s.api.deps.Ingest.Webhooks.Load()

@@ -280,7 +280,7 @@ func (c *sqsCall) readBody() (body []byte, release func(), err error) {
 		begun:      time.Now(),
 		timeout:    c.timeout(),
 	}
-	defer c.drain.reading(paced.rc, paced.deadline())()
+	defer paced.begin()()
 
 	if n := c.r.ContentLength; 0 < n && n <= smallRequest {
 		body = make([]byte, n)

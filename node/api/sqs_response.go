@@ -31,7 +31,7 @@ func (c *sqsCall) write(response sqs.Response) (status int) {
 		defer leave()
 	}
 
-	if c.drain.announced.Load() || c.drain.draining() {
+	if c.drain.announced.Load() {
 		c.w.Header().Set("Connection", "close") // the client's next connection goes to another node
 	}
 

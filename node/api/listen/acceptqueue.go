@@ -15,12 +15,5 @@ const acceptQueue = 512
 // shortenAcceptQueue applies acceptQueue to a real socket. Go has no option for that, but listening again changes the length.
 // If it fails, the port still works with its longer queue.
 func shortenAcceptQueue(l net.Listener) {
-	socket, ok := l.(syscall.Conn)
-	if !ok {
-		return
-	}
-
-	if raw, err := socket.SyscallConn(); err == nil {
-		_ = raw.Control(func(fd uintptr) { _ = syscall.Listen(int(fd), acceptQueue) })
-	}
+	control(l, func(fd uintptr) { _ = syscall.Listen(int(fd), acceptQueue) })
 }

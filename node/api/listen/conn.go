@@ -30,12 +30,19 @@ type limitedConn struct {
 	received atomic.Bool // input has arrived since the last request ended
 	ahead    bool        // input was waiting when the last request ended; only the connection's goroutine uses it
 
+	// activeAt is when the last request ended or the next began to arrive, as the time since opened.
+	activeAt atomic.Int64
+
 	// Guarded by of.mu. Only the connection's own goroutine writes client, so it may read it without the lock.
 	client  string // the first actor that authenticated on this connection
 	list    *list.List
 	element *list.Element
 	cancel  context.CancelFunc // ends the running request
 	gone    bool
+
+	used          bool // it has had a request
+	servesWebhook bool // its latest request is for an inbound URL
+	servedWebhook bool // any of them was
 }
 
 // Read implements net.Conn. It may wait for the connection's turn beyond the read deadline.
@@ -48,13 +55,18 @@ func (c *limitedConn) Read(p []byte) (int, error) {
 		return 0, err
 	}
 
-	c.received.Store(true)
+	if !c.received.Load() {
+		c.noteActivity()
+		c.received.Store(true)
+	}
 	if err := c.account.Received(p[:n]); err != nil {
 		_ = c.Close()
 		return 0, err
 	}
 	return n, err
 }
+
+func (c *limitedConn) noteActivity() { c.activeAt.Store(int64(time.Since(c.opened))) }
 
 // inputWaits reports whether the kernel has bytes that the connection has not read.
 func (c *limitedConn) inputWaits() (waits bool) {
@@ -93,6 +105,10 @@ func (c *limitedConn) beginRequest(r *http.Request, clientName func(*http.Reques
 		c.of.listLocked(c, true)
 	}
 
+	c.used = true
+	c.servesWebhook = api.IsInbound(r)
+	c.servedWebhook = c.servedWebhook || c.servesWebhook
+
 	c.cancel = cancel
 	if c.gone {
 		cancel()
@@ -104,6 +120,7 @@ func (c *limitedConn) endRequest() {
 	c.account.End()
 	c.ahead = c.inputWaits()
 	c.received.Store(false)
+	c.noteActivity()
 
 	c.of.mu.Lock()
 	defer c.of.mu.Unlock()
@@ -156,7 +173,7 @@ func Handler(next http.Handler, clientName func(*http.Request) string) http.Hand
 
 		pipelined := c.ahead || !c.received.Load()
 		if c.account.Begin(pipelined) != nil || c.account.Parse(punctuation(r)) != nil {
-			api.RejectConnection(w)
+			api.RejectConnection(w, r)
 			return
 		}
 
@@ -165,7 +182,7 @@ func Handler(next http.Handler, clientName func(*http.Request) string) http.Hand
 
 		monitoring := r.URL.Path == "/healthz" || r.URL.Path == "/readyz" || r.URL.Path == "/metrics"
 		if c.crowded && !monitoring {
-			api.RejectConnection(w)
+			api.RejectConnection(w, r)
 			return
 		}
 		next.ServeHTTP(w, r)

@@ -42,11 +42,16 @@ type Listener struct {
 	unauthenticatedCPU *unauthenticated.Budget
 	accepted           atomic.Uint64
 
+	retired      atomic.Bool   // Retire closes the socket, which must not end the server
+	acceptedLast chan struct{} // closed once Accept has noticed that
+	done         chan struct{} // closed by Close
+
 	mu struct {
 		sync.Mutex
 		limits Limits
 		open   int
 		from   map[string]int
+		conns  map[*limitedConn]struct{}
 		// Both hold *limitedConn, oldest first. A connection that is serving a write is in neither.
 		idle   *list.List            // never authenticated, and without a request
 		spare  map[string]*list.List // by client name: the others that are idle or serving a read
@@ -60,7 +65,11 @@ func Limit(l net.Listener, limits Limits) *Listener {
 	shortenAcceptQueue(l)
 
 	c := &Listener{Listener: l, unauthenticatedCPU: unauthenticated.NewBudget(runtime.GOMAXPROCS(0))}
+	c.acceptedLast = make(chan struct{})
+	c.done = make(chan struct{})
+
 	c.mu.limits = limits
+	c.mu.conns = map[*limitedConn]struct{}{}
 	c.mu.from = map[string]int{}
 	c.mu.idle = list.New()
 	c.mu.spare = map[string]*list.List{}
@@ -105,7 +114,7 @@ func (l *Listener) resize(limits Limits) {
 // Raft's heartbeats would otherwise wait behind a whole backlog of them.
 const acceptBatch = 16
 
-// Accept implements net.Listener. It blocks while no connection fits.
+// Accept implements net.Listener. It blocks while no connection fits, and from Retire until Close.
 func (l *Listener) Accept() (net.Conn, error) {
 	for {
 		if l.accepted.Add(1)%acceptBatch == 0 {
@@ -116,6 +125,11 @@ func (l *Listener) Accept() (net.Conn, error) {
 		}
 
 		c, err := l.Listener.Accept()
+		if err != nil && l.retired.Load() {
+			// An error would stop the server, and with it the TLS handshakes of the connections that it already has.
+			close(l.acceptedLast)
+			<-l.done
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -165,6 +179,7 @@ func (l *Listener) admit(c net.Conn) *limitedConn {
 		crowded: l.mu.open > l.mu.limits.Served,
 		opened:  time.Now(),
 	}
+	l.mu.conns[limited] = struct{}{}
 	l.listLocked(limited, false)
 	return limited
 }
@@ -249,6 +264,7 @@ func (l *Listener) leave(c *limitedConn) {
 		c.cancel()
 	}
 
+	delete(l.mu.conns, c)
 	l.mu.open--
 	l.mu.from[c.address]--
 	if l.mu.from[c.address] == 0 {
@@ -260,8 +276,15 @@ func (l *Listener) leave(c *limitedConn) {
 // Close implements net.Listener.
 func (l *Listener) Close() error {
 	l.mu.Lock()
+	if !l.mu.closed {
+		close(l.done)
+	}
 	l.mu.closed = true
 	l.mu.freed.Broadcast()
 	l.mu.Unlock()
+
+	if l.retired.Load() {
+		return nil
+	}
 	return l.Listener.Close()
 }

@@ -60,6 +60,7 @@ func TestConnectionsNearTheLimitGetARejection(t *testing.T) {
 	require.Equal(t, 204, get(t, two, "/v1/channels"))
 	three := dial()
 	require.Equal(t, 429, get(t, three, "/v1/channels"))
+	require.Equal(t, 503, get(t, dial(), "/v1/channels/hooks/inbound"), "some senders retry only after a 5xx")
 	health := dial()
 	require.Equal(t, 204, get(t, health, "/healthz"), "health checks are still served")
 	fourth := dial()
