@@ -207,13 +207,3 @@ func strictPath(u *url.URL) string {
 	}
 	return strings.Join(segments, "/")
 }
-
-// rejects implements signIn. AWS reports a bad signature with 403, and S3 reports a bad session token with 400.
-func (*awsSignIn) rejects(status int, head string) bool {
-	// Only XML escapes the values that it quotes. In any other body, these tags could come from an event.
-	isXML := strings.HasPrefix(strings.TrimSpace(head), "<")
-	if status == http.StatusBadRequest && isXML {
-		return strings.Contains(head, "<Code>ExpiredToken</Code>") || strings.Contains(head, "<Code>InvalidToken</Code>")
-	}
-	return status == http.StatusUnauthorized || status == http.StatusForbidden
-}

@@ -139,9 +139,15 @@ func (t *target) quote(response expr.Response) untrusted.Text {
 func (s *Sink) classOf(
 	ctx context.Context, t *target, response expr.Response, usual delivery.Class,
 ) (delivery.Class, delivery.Cause, string) {
-	// The sink has chosen the credential, so the events are not at fault, whatever the expression says.
-	if s.signIn != nil && usual != delivery.ClassRateLimited && s.signIn.rejects(response.Status, string(response.Body)) {
-		return delivery.ClassAuth, delivery.CauseOther, ""
+	if s.signIn != nil && usual != delivery.ClassRateLimited {
+		switch class := s.signIn.classOf(response); class {
+		case delivery.ClassNone:
+		case delivery.ClassAuth:
+			// The sink has chosen the credential, so the events are not at fault, whatever the expression says.
+			return class, delivery.CauseOther, ""
+		default:
+			usual = class
+		}
 	}
 	if s.classifier == nil {
 		return usual, delivery.CauseOther, ""

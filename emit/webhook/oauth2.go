@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"penstock/internal/delivery"
+	"penstock/internal/expr"
 	"penstock/internal/spec"
 	"penstock/plugin/signin"
 )
@@ -81,4 +83,9 @@ func (*oauth2SignIn) authorize(t *target, req *http.Request) error {
 	return nil
 }
 
-func (*oauth2SignIn) rejects(status int, _ string) bool { return status == http.StatusUnauthorized }
+func (*oauth2SignIn) classOf(response expr.Response) delivery.Class {
+	if response.Status == http.StatusUnauthorized {
+		return delivery.ClassAuth
+	}
+	return delivery.ClassNone
+}

@@ -11,6 +11,7 @@ import (
 
 	"penstock/emit/sink"
 	"penstock/internal/delivery"
+	"penstock/internal/expr"
 	"penstock/internal/secret"
 	"penstock/internal/spec"
 	"penstock/internal/untrusted"
@@ -24,8 +25,9 @@ type signIn interface {
 	credential(ctx context.Context, t *target) (*credential, error)
 	// authorize adds t.credential to a request that is otherwise final.
 	authorize(t *target, req *http.Request) error
-	// rejects reports whether the destination's response is about the credential. head is the start of its body.
-	rejects(status int, head string) bool
+	// classOf returns ClassAuth if the destination's response is about the credential, another class if this kind of
+	// destination means something else than the status says, and otherwise ClassNone. The body may be cut off.
+	classOf(response expr.Response) delivery.Class
 }
 
 // prepareSignIn sets up OAuth 2 or AWS authentication if the webhook uses either. It needs the node's proxy in cfg, because
