@@ -185,7 +185,17 @@ func (n *Node) sinkDeps() factory.Deps {
 		Calendar:       n.machine.Calendar,
 		AcceptedAt:     n.acceptedAt,
 		IDKey:          n.machine.IDKey,
+		InboundHeaders: n.inboundHeaders,
 	}
+}
+
+// inboundHeaders implements factory.Deps.InboundHeaders.
+func (n *Node) inboundHeaders(channelIndex uint64) []string {
+	ch, _ := n.machine.ChannelByIndex(channelIndex)
+	if ch.Spec.Inbound == nil {
+		return nil
+	}
+	return ch.Spec.Inbound.Headers
 }
 
 // acceptedAt implements file.AcceptedAt.

@@ -58,6 +58,11 @@ type Deps struct {
 	// Stdout is required for stdout emitters.
 	Stdout io.Writer
 
+	// AtMostOnce means that the sender's channel gives up the events of a failed attempt.
+	AtMostOnce bool
+	// InboundHeaders, if set, returns the inbound.headers of a channel.
+	InboundHeaders func(channelIndex uint64) []string
+
 	// Plugins and Sender are required for plugin emitters.
 	Plugins PluginSinks
 	Sender  Sender
@@ -117,6 +122,14 @@ func (d Deps) takeTurn(ctx context.Context) (end func(), err error) {
 	return func() { d.TransformTurns.Release(channel) }, nil
 }
 
+// inboundHeaders returns the inbound.headers of the sender's channel, which can change while its sink is open.
+func (d Deps) inboundHeaders() []string {
+	if d.InboundHeaders == nil {
+		return nil
+	}
+	return d.InboundHeaders(d.Sender.ChannelIndex)
+}
+
 // NewSink creates the sink for an emitter, behind its transform. It does not connect to a webhook's destination.
 func NewSink(e spec.Emitter, deps Deps) (sink.Sink, error) {
 	onPanic := deps.Panics.handlerFor(e)
@@ -151,18 +164,20 @@ func sinkOfKind(e spec.Emitter, deps Deps, onPanic sink.OnPanic) (sink.Sink, err
 		w := *e.Webhook
 		w.DenyPrivate = w.DenyPrivate || deps.DenyPrivate
 		return webhook.New(webhook.Config{
-			Webhook:      w,
-			Network:      deps.Network,
-			Proxy:        deps.Proxy,
-			Concurrency:  e.Concurrency,
-			BatchEvents:  e.Batch.Events,
-			IdempotentBy: e.IdempotentBy,
-			TakeTurn:     deps.takeTurn,
-			QuoteSuccess: deps.forTest,
-			Secrets:      deps.Secrets,
-			RetryWindow:  e.RetryWindow(deps.Scan).Duration(),
-			AWSNodeRole:  deps.AWSNodeRole,
-			OnPanic:      onPanic,
+			Webhook:        w,
+			Network:        deps.Network,
+			Proxy:          deps.Proxy,
+			Concurrency:    e.Concurrency,
+			BatchEvents:    e.Batch.Events,
+			IdempotentBy:   e.IdempotentBy,
+			TakeTurn:       deps.takeTurn,
+			QuoteSuccess:   deps.forTest,
+			Secrets:        deps.Secrets,
+			RetryWindow:    e.RetryWindow(deps.Scan).Duration(),
+			AWSNodeRole:    deps.AWSNodeRole,
+			OnPanic:        onPanic,
+			AtMostOnce:     deps.AtMostOnce,
+			InboundHeaders: deps.inboundHeaders,
 		})
 	case e.Kind == spec.KindFile && e.File != nil:
 		dir, err := deps.directoryOf(e)

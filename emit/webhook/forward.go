@@ -25,12 +25,13 @@ func canBeForwarded(w spec.Webhook) bool {
 	return !w.DenyPrivate && strings.HasPrefix(strings.ToLower(w.URL), "http:")
 }
 
-// forwardingProxy is the Proxy of an http.Transport. The scheme is always http, because dialProxy does the handshake.
-func (d dialer) forwardingProxy(*http.Request) (*url.URL, error) {
+// forwardingProxy returns the proxy that gets the requests themselves, or nil. The scheme is always http, because dialProxy
+// does the handshake.
+func (d dialer) forwardingProxy() *url.URL {
 	if !d.forwards {
-		return nil, nil
+		return nil
 	}
-	return &url.URL{Scheme: "http", Host: d.proxy.address, User: d.proxy.user}, nil
+	return &url.URL{Scheme: "http", Host: d.proxy.address, User: d.proxy.user}
 }
 
 // forwarded corrects the result of a forwarded request, if its status is one with which proxies report their own

@@ -24,6 +24,9 @@ const (
 	// idleTimeout is below the 5 s keep-alive timeout of Node and Apache, because a request fails if the server closes the
 	// connection just as it is sent.
 	idleTimeout = 4 * time.Second
+	// atMostOnceIdleTimeout replaces it where such a failure loses the event. Some servers close much earlier, as gunicorn
+	// does after 2 s, so only a busy emitter reuses its connections.
+	atMostOnceIdleTimeout = 50 * time.Millisecond
 	// maxAge is how long a connection gets new requests. A busy one would otherwise never follow a DNS change.
 	maxAge = time.Minute
 	// After renewFailures consecutive failures the pool reconnects early, at most once per renewPause.
@@ -52,16 +55,22 @@ type pool struct {
 func newPool(cfg Config, timeout time.Duration) *pool {
 	concurrency := cmp.Or(max(cfg.Concurrency, 0), 16)
 	dialer := newDialer(cfg, timeout)
+
+	idle := idleTimeout
+	if cfg.AtMostOnce {
+		idle = atMostOnceIdleTimeout
+	}
+
 	return &pool{
 		refs:   cfg.Webhook.TLS,
 		dialer: dialer,
 		transport: &http.Transport{
-			Proxy:                  dialer.forwardingProxy,
+			Proxy:                  dialer.route,
 			DialContext:            dialer.with(nil),
 			MaxConnsPerHost:        concurrency,
 			MaxIdleConns:           concurrency,
 			MaxIdleConnsPerHost:    concurrency,
-			IdleConnTimeout:        idleTimeout,
+			IdleConnTimeout:        idle,
 			MaxResponseHeaderBytes: 64 << 10,
 			DisableCompression:     true,
 		},

@@ -20,7 +20,8 @@ import (
 	"penstock/internal/spec"
 )
 
-// Header names of a request, in the canonical form, to which net/http would otherwise convert them each time.
+// Header names of a request, in the canonical form, to which net/http would otherwise convert them each time. Sink.spell
+// gives some of them another spelling on the wire.
 const (
 	HeaderID          = "Webhook-Id"
 	HeaderTimestamp   = "Webhook-Timestamp"
@@ -82,6 +83,7 @@ func (t target) request(ctx context.Context, b *sink.Batch, several *body) (*htt
 		setAttribute(header, t.scheme.Type, b.Event(0).Type)
 	}
 	signature.Sign(t.scheme, t.keys, header, text, now)
+	addNewerHeaders(header, t.scheme)
 
 	for name, values := range header {
 		for _, v := range values {
@@ -109,7 +111,6 @@ func (t target) request(ctx context.Context, b *sink.Batch, several *body) (*htt
 	}
 
 	req.URL.RawQuery = withStoredQuery(escapeQuery(req.URL.RawQuery), b)
-	preventResend(header)
 	req.Header = header
 	if host := header.Get("Host"); host != "" { // net/http sends Request.Host only
 		req.Host = host
@@ -144,6 +145,18 @@ func (t target) restoreHeaders(header http.Header, b *sink.Batch) {
 	}
 }
 
+// addNewerHeaders repeats the signature and the id under the sender's newer names, if the restored headers show that the webhook
+// arrived with those. Otherwise they must stay out, because a handler that sees them expects the whole newer set.
+func addNewerHeaders(header http.Header, scheme spec.Scheme) {
+	newer := scheme.Newer
+	if newer.Type == "" || header.Get(newer.Type) == "" {
+		return
+	}
+
+	header.Set(newer.Signature, header.Get(scheme.HMAC.Header))
+	header.Set(newer.ID, header.Get(scheme.ID[0].Header))
+}
+
 // withStoredQuery adds the stored parameters of an inbound URL to the emitter's own query. A sender can't replace or repeat one of
 // the emitter's, and a batch gets none, as with headers.
 func withStoredQuery(own string, b *sink.Batch) string {
@@ -166,18 +179,6 @@ func withStoredQuery(own string, b *sink.Batch) string {
 		return own + stored.Encode()
 	}
 	return own + "&" + stored.Encode()
-}
-
-// preventResend keeps net/http from resending a request that the destination may have read, which would break
-// at-most-once. The transport does that for any method with one of these headers, but it looks only for the
-// canonical spelling.
-func preventResend(header http.Header) {
-	for _, name := range []string{"Idempotency-Key", "X-Idempotency-Key"} {
-		if values, ok := header[name]; ok {
-			delete(header, name)
-			header[strings.ToLower(name)] = values
-		}
-	}
 }
 
 // escapeQuery percent-encodes the bytes that servers reject in a query, because net/http escapes only the path.

@@ -20,6 +20,7 @@
 // Guarantees:
 //   - In binary mode, and in plain mode without fields, the body is the event's data byte for byte. The signature
 //     covers exactly the bytes sent.
+//   - The webhook-* headers, and those that the spec names, have that spelling on the wire.
 //   - Redirects are never followed. With deny_private, only public addresses are dialled, also through a proxy.
 //   - A proxy's rejection is a transient failure without a status. It names the proxy, but not its credentials.
 //   - Without webhook.classify, a 2xx status is a success, even if reading the response body fails. If the expression fails, or
@@ -70,6 +71,10 @@ type Config struct {
 	BatchEvents int
 	// IdempotentBy is the emitter's idempotent_by.
 	IdempotentBy string
+	// AtMostOnce means that a failed attempt loses its events.
+	AtMostOnce bool
+	// InboundHeaders, if set, returns the channel's current inbound.headers, whose spelling restored headers get.
+	InboundHeaders func() []string
 	// TakeTurn, if set, waits until webhook.classify may use the CPU. The sink calls end after the evaluation.
 	TakeTurn func(context.Context) (end func(), err error)
 	// QuoteSuccess makes the result of a success have the start of the response too, for a test.
@@ -93,6 +98,9 @@ type Sink struct {
 	timeout time.Duration
 	pool    *pool
 	window  []string // the value of HeaderRetryWindow, shared by all requests
+
+	spellings      spellings
+	inboundHeaders func() []string // may be nil
 
 	classifier   *expr.Classifier // nil without webhook.classify
 	takeTurn     func(context.Context) (end func(), err error)
@@ -120,6 +128,9 @@ func New(cfg Config) (*Sink, error) {
 		timeout:      cfg.Webhook.Timeout.Duration(),
 		takeTurn:     cfg.TakeTurn,
 		quoteSuccess: cfg.QuoteSuccess,
+
+		spellings:      spellingsOf(&cfg.Webhook),
+		inboundHeaders: cfg.InboundHeaders,
 	}
 	if cfg.Webhook.Classify != "" {
 		if s.classifier, err = expr.CompileClassifier(cfg.Webhook.Classify); err != nil {
@@ -188,6 +199,8 @@ func (s *Sink) send(attemptCtx context.Context, b *sink.Batch, deadline time.Tim
 		}
 	}
 	askForUncompressed(req.Header)
+	s.spell(req.Header, b)
+	req = preventResend(req)
 
 	connections := s.pool.dialer.connections.Load()
 

@@ -61,7 +61,9 @@ func readProof(s spec.Scheme, h http.Header) proof {
 		parts := strings.FieldsFunc(h.Get(c.Header), func(r rune) bool { return r == ',' || r == ';' })
 		return proof{candidates: withPrefix(c.Prefix, parts), timestamp: cmp.Or(withPrefix(c.TimestampPrefix, parts)...)}
 	}
-	return proof{candidates: withPrefix(c.Prefix, h.Values(c.Header)), timestamp: h.Get(c.TimestampHeader)}
+
+	values := slices.Concat(h.Values(c.Header), h.Values(s.Newer.Signature))
+	return proof{candidates: withPrefix(c.Prefix, values), timestamp: h.Get(c.TimestampHeader)}
 }
 
 // standardProof reads "v1,BASE64 v1,BASE64". Svix sends the same headers under its own name.

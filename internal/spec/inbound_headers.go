@@ -35,6 +35,9 @@ func (w *Webhook) MayRestore(name string) bool {
 	}
 
 	scheme := w.SignatureScheme()
+	if containsHeader(scheme.Headers, name) {
+		return true
+	}
 	return !scheme.usesHeader(name) && scheme.whyNotStored(name) == ""
 }
 
@@ -81,7 +84,7 @@ const neverStored = "carries a credential or a signature, and those are never st
 // authenticatesWith reports whether the header is certain to hold a credential, or the signature of this scheme.
 func (s Scheme) authenticatesWith(name string) bool {
 	// GitHub and Meta send a second signature, made with SHA-1, in X-Hub-Signature.
-	signatures := []string{s.HMAC.Header, "Svix-Signature", "X-Hub-Signature"}
+	signatures := []string{s.HMAC.Header, s.Newer.Signature, "Svix-Signature", "X-Hub-Signature"}
 	credentials := []string{s.SecretHeader, "Authorization", "Proxy-Authorization", "Cookie"}
 	return containsHeader(signatures, name) || containsHeader(credentials, name)
 }

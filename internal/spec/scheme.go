@@ -56,6 +56,9 @@ type Scheme struct {
 	// Headers names the other headers that carry context. They are stored with the event.
 	Headers []string
 
+	// Newer has the names that the sender uses for some of its webhooks, instead of the usual ones or beside them.
+	Newer NewerHeaders
+
 	// SecretHeader is the header with a shared secret. If it is empty, that secret is the Basic password.
 	SecretHeader string
 
@@ -67,6 +70,10 @@ type Scheme struct {
 	// retriesFor is how long the sender may retry a webhook, whether automatically or on a user's request.
 	retriesFor Duration
 }
+
+// NewerHeaders is a second set of names for a sender's headers. ID and Type also come last in the scheme's lists. Type is a
+// stored header too, which tells an emitter that the webhook had this set.
+type NewerHeaders struct{ Signature, ID, Type string }
 
 // schemes follows each sender's documentation, which docs/reference/events.md links.
 var schemes = []Scheme{
@@ -111,13 +118,17 @@ var schemes = []Scheme{
 		HMAC: HMAC{Header: "X-Shopify-Hmac-Sha256", Encoding: "base64"},
 
 		// X-Shopify-Event-Id is unsuitable, because webhooks of different topics share it.
-		ID:            []Selector{{Header: "X-Shopify-Webhook-Id"}},
-		Type:          []Selector{{Header: "X-Shopify-Topic"}},
+		ID:            []Selector{{Header: "X-Shopify-Webhook-Id"}, {Header: "Shopify-Webhook-Id"}},
+		Type:          []Selector{{Header: "X-Shopify-Topic"}, {Header: "Shopify-Topic"}},
 		EventIDHeader: "X-Shopify-Event-Id",
 		Headers: []string{
 			"X-Shopify-Shop-Domain", "X-Shopify-API-Version", "X-Shopify-Event-Id", "X-Shopify-Triggered-At",
 			"X-Shopify-Sub-Topic", "X-Shopify-Name", "X-Shopify-Test",
+			"Shopify-Topic", "Shopify-Shop-Domain", "Shopify-Api-Version", "Shopify-Triggered-At", "Shopify-Action", "Shopify-Handle",
 		},
+
+		// These are the headers of Shopify's Events.
+		Newer:      NewerHeaders{Signature: "Shopify-Hmac-Sha256", ID: "Shopify-Webhook-Id", Type: "Shopify-Topic"},
 		retriesFor: Duration(48 * time.Hour),
 	},
 	{
@@ -219,10 +230,21 @@ func (s Scheme) ListSeparator() string {
 	return ""
 }
 
+// usedHeaders returns the headers in which the sender puts its signature, timestamp, id or type.
+func (s Scheme) usedHeaders() []string {
+	names := []string{s.HMAC.Header, s.HMAC.TimestampHeader, s.Newer.Signature}
+	for _, place := range slices.Concat(s.ID, s.Type) {
+		names = append(names, place.Header)
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return name == "" })
+}
+
+// HeaderNames returns the names of all headers of the scheme, as the sender spells them.
+func (s Scheme) HeaderNames() []string { return slices.Concat(s.Headers, s.usedHeaders()) }
+
 // usesHeader reports whether the sender puts its signature, timestamp, id or type into the header.
 func (s Scheme) usesHeader(name string) bool {
-	used := slices.Concat(s.ID, s.Type, []Selector{{Header: s.HMAC.Header}, {Header: s.HMAC.TimestampHeader}})
-	return slices.ContainsFunc(used, func(u Selector) bool { return foldHeader(u.Header) == foldHeader(name) })
+	return slices.ContainsFunc(s.usedHeaders(), func(own string) bool { return foldHeader(own) == foldHeader(name) })
 }
 
 // validateCustomHMAC checks the key hmac below path, for the scheme with that name.

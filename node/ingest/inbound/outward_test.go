@@ -1,8 +1,10 @@
 package inbound
 
 import (
+	"cmp"
 	"context"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"testing"
@@ -96,4 +98,54 @@ func TestWhateverAnEmitterSignsIsAcceptedAsTheSameEvent(t *testing.T) {
 			require.Equal(t, sent.Type, again.Type)
 		}
 	})
+}
+
+// Shopify's library takes a request with Shopify-Hmac-Sha256 for one of its Events, and then requires all their headers.
+func TestAShopifyHandlerGetsTheSetsOfHeadersThatShopifySent(t *testing.T) {
+	arrived := make(chan http.Header, 1)
+	web := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { arrived <- r.Header }))
+	defer web.Close()
+	emitter, err := webhook.New(webhook.Config{
+		Webhook: spec.Webhook{URL: web.URL, Scheme: spec.SchemeShopify, Secrets: []string{"${env:A}"}},
+		Secrets: secretTexts{"${env:A}": "hush"},
+	})
+	require.NoError(t, err)
+	defer emitter.Close()
+
+	// This is the vector of go-shopify, as in the tests of package api.
+	const body, signed = `"my secret message"`, "hMTq0K2x7oyOjoBwGYeTj5oxfnaVYXzbanUG9aajpKI="
+	classic := map[string]string{
+		"X-Shopify-Hmac-Sha256": signed, "X-Shopify-Webhook-Id": "w1", "X-Shopify-Topic": "orders/create", "X-Shopify-Shop-Domain": "a.myshopify.com",
+	}
+	events := map[string]string{
+		"Shopify-Hmac-Sha256": signed, "Shopify-Webhook-Id": "w1", "Shopify-Topic": "Order", "Shopify-Shop-Domain": "a.myshopify.com",
+		"Shopify-Api-Version": "unstable", "Shopify-Action": "create", "Shopify-Handle": "new-orders", "Shopify-Triggered-At": "2026-10-01T08:00:00Z",
+	}
+	both := maps.Clone(classic)
+	maps.Copy(both, events)
+
+	channel := &spec.Channel{Source: "/shop", Inbound: &spec.Inbound{Scheme: spec.SchemeShopify}}
+	for _, sent := range []map[string]string{classic, events, both} {
+		request := Request{Header: http.Header{}, Body: []byte(body), Received: time.Now()}
+		for name, value := range sent {
+			request.Header.Set(name, value)
+		}
+		require.NoError(t, request.Verify(channel.Inbound, [][]byte{[]byte("hush")}))
+		require.Error(t, request.Verify(channel.Inbound, [][]byte{[]byte("another")}))
+
+		e := request.Message(channel, event.IDKey{}).Events(event.Limits{}, func() string { return "random" })[0]
+		require.Equal(t, "w1", e.ID)
+		require.Equal(t, cmp.Or(sent["X-Shopify-Topic"], sent["Shopify-Topic"]), e.Type)
+		require.NotContains(t, e.StoredHeaders().Values, "shopify-hmac-sha256")
+
+		b := sinktest.Batch("c", body)
+		b.Deliveries[0].Event = e
+		require.True(t, emitter.Deliver(t.Context(), b).OK)
+
+		got := <-arrived
+		for name, value := range sent {
+			require.Equal(t, value, got.Get(name), name)
+		}
+		require.Equal(t, sent["Shopify-Hmac-Sha256"], got.Get("Shopify-Hmac-Sha256"))
+	}
 }
