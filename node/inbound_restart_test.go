@@ -18,7 +18,6 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"penstock/internal/loop"
 	"penstock/internal/testkit/bubble"
 	"penstock/internal/vfs/errfs"
 	"penstock/node/config"
@@ -197,23 +196,28 @@ func TestARollingRestartLosesNoWebhookOfASenderThatNeverRetries(t *testing.T) {
 			t.Errorf("no node takes webhook %d", n)
 		}
 
-		restarting, restarted := context.WithCancel(t.Context())
 		var senders sync.WaitGroup
 		sent := 0
-		senders.Go(func() {
-			for ; loop.Sleep(restarting, 17*time.Millisecond); sent++ {
+		sendFor := func(span, interval time.Duration) {
+			for range span / interval {
 				n := sent
+				sent++
 				senders.Go(func() { send(n) })
+				time.Sleep(interval)
 			}
-		})
+		}
 
-		// One of the nodes leads when it stops.
+		// One of the nodes leads when it stops. The steps of a drain take only milliseconds here.
 		for i, n := range c.nodes {
-			n.stop()
+			var stopping sync.WaitGroup
+			stopping.Go(n.stop)
+			sendFor(100*time.Millisecond, time.Millisecond)
+			stopping.Wait()
+
 			c.startNode(i)
+			sendFor(time.Second, 50*time.Millisecond)
 			c.awaitReady(i)
 		}
-		restarted()
 		senders.Wait()
 
 		require.Contains(t, c.must("GET /v1/channels/hooks/ledger", ""), fmt.Sprintf(`"accepted":%d,`, sent))

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -67,6 +68,11 @@ var recipeExamples = map[string]signedExample{
 		headers: []string{"X-Zm-Signature: v0=" + hexMAC("example", `v0:946684800:{"event":"meeting.started"}`), "X-Zm-Request-Timestamp: 946684800", jsonType},
 		typ:     "meeting.started",
 	},
+	"gitlab-signed": func() signedExample {
+		x := signedExamples["Standard Webhooks, the vector of its libraries"]
+		x.headers, x.typ = append(slices.Clone(x.headers), "X-Gitlab-Event: Push Hook"), "Push Hook"
+		return x
+	}(),
 	"gitlab": {
 		secret:  "example",
 		body:    `{"object_kind":"push"}`,

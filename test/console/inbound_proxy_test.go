@@ -130,6 +130,30 @@ func TestTheGuidesProxyExposesOnlyTheInboundPath(t *testing.T) {
 		status, text := request(t, http.MethodPost, proxy+inboundPath, "{}", inboundSecret)
 		require.NotEqual(t, http.StatusBadGateway, status, text)
 	})
+
+	// Stand-ins take the nodes' places, so that the failures come after nginx has sent the request.
+	t.Run("a webhook goes on after a crash and after a 503", func(t *testing.T) {
+		certificate, err := tls.LoadX509KeyPair(filepath.Join(dir, "tls/n1.pem"), filepath.Join(dir, "tls/n1.key"))
+		require.NoError(t, err)
+
+		for i, respond := range []http.HandlerFunc{
+			func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
+			func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) },
+			func(http.ResponseWriter, *http.Request) {},
+		} {
+			nodes.Nodes[i].Kill()
+			listener, err := tls.Listen("tcp", nodes.Nodes[i].HTTP, &tls.Config{Certificates: []tls.Certificate{certificate}})
+			require.NoError(t, err)
+			standIn := &http.Server{Handler: respond}
+			go func() { _ = standIn.Serve(listener) }()
+			defer standIn.Close()
+		}
+
+		for range nodes.Nodes {
+			status, text := request(t, http.MethodPost, proxy+inboundPath, "{}", inboundSecret)
+			require.Equal(t, http.StatusOK, status, text)
+		}
+	})
 }
 
 func signAsGitHub(r *http.Request, body, secret string) {
