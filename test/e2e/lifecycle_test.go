@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -105,7 +106,7 @@ func TestAnyTwoElectTheNewestLog(t *testing.T) {
 	checkStored(t, g, "power", w.halt())
 }
 
-// Idle keep-alive clients, a slow upload and a hanging webhook do not keep the process alive. Readiness turns false
+// Idle keep-alive clients, a slow upload and a hanging webhook do not keep the process alive. New connections are refused
 // first, and the upload gets a definite response. A second signal speeds up the shutdown.
 func TestShutdownEndsInTime(t *testing.T) {
 	systems.Only(t)
@@ -168,20 +169,20 @@ func stopUnderLoad(t *testing.T, g *group, c *client.Client, hurry bool) {
 	shortened := func() int { return strings.Count(testcluster.Tail(owner.Log, 1<<30), "shortening the drain") }
 	want := shortened()
 	owner.Signal(syscall.SIGTERM)
-	wait.For(t, "unready before the end", func() error {
-		resp, err := http.Get("http://" + owner.HTTP + "/readyz")
+	wait.For(t, "connections are refused before the end", func() error {
+		conn, err := net.Dial("tcp", owner.HTTP)
+		if errors.Is(err, syscall.ECONNREFUSED) {
+			return nil
+		}
 		if err != nil {
 			return err
 		}
-		resp.Body.Close()
-		if resp.StatusCode != http.StatusServiceUnavailable {
-			return fmt.Errorf("%s", resp.Status)
-		}
-		return nil
+		conn.Close()
+		return errors.New("it still takes them")
 	})
 	select {
 	case <-owner.Process().Done():
-		require.Fail(t, "the process had ended when it was last seen unready")
+		require.Fail(t, "the process had ended when it first refused a connection")
 	default:
 	}
 	if hurry {
