@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/aws/aws-sdk-go-v2/aws/protocol/restjson"
 	"github.com/aws/aws-sdk-go-v2/aws/retry"
 
 	"penstock/internal/delivery"
@@ -57,7 +56,10 @@ func isAWSThrottling(code string) bool {
 // body's text, because a message may quote the event. The body may be cut off after the code.
 func awsErrorCode(response expr.Response) string {
 	code := cmp.Or(response.Header.Get("X-Amzn-Errortype"), jsonErrorType(response.Body), xmlErrorCode(response.Body))
-	return restjson.SanitizeErrorCode(code) // drops a namespace before it, and a URL behind it
+
+	// The full form is NAMESPACE#CODE:URL.
+	code, _, _ = strings.Cut(code, ":")
+	return code[strings.LastIndex(code, "#")+1:]
 }
 
 // jsonErrorType returns the top-level member __type, or "".

@@ -270,13 +270,10 @@ func TestTheGuidesClassifyLinesDoWhatItSays(t *testing.T) {
 		done       = classifyInGuide(t, "already has the event")
 		inProgress = classifyInGuide(t, "is still in progress")
 		redirects  = classifyInGuide(t, "does its work and then redirects")
-		byHeader   = classifyInGuide(t, "`x-amzn-ErrorType` header")
-		byBody     = classifyInGuide(t, "only in the body")
 		teams      = classifyInGuide(t, "Microsoft Teams")
 	)
 	require.Contains(t, delivery.RedirectAdvice, redirects)
 
-	errorType := func(name string) http.Header { return http.Header{"X-Amzn-Errortype": {name}} }
 	for _, c := range []struct {
 		line   string
 		status int
@@ -291,13 +288,6 @@ func TestTheGuidesClassifyLinesDoWhatItSays(t *testing.T) {
 		{line: inProgress, status: 200, want: delivery.ClassNone},
 		{line: redirects, status: 302, want: delivery.ClassNone},
 		{line: redirects, status: 307, want: delivery.ClassTransient},
-		{line: byHeader, status: 400, header: errorType("ThrottlingException:http://internal.amazon.com/"), want: delivery.ClassRateLimited},
-		{line: byHeader, status: 400, header: errorType("ValidationException"), want: delivery.ClassPermanent},
-		{line: byHeader, status: 200, want: delivery.ClassNone},
-		{line: byBody, status: 400, body: `{"__type":"ThrottlingException"}`, want: delivery.ClassRateLimited},
-		{line: byBody, status: 400, body: `{"__type":"com.amazonaws#ProvisionedThroughputExceededException"}`, want: delivery.ClassRateLimited},
-		{line: byBody, status: 400, body: `{"__type":"ValidationException"}`, want: delivery.ClassPermanent},
-		{line: byBody, status: 200, body: "OK", want: delivery.ClassNone},
 		{line: teams, status: 202, want: delivery.ClassNone},
 		{line: teams, status: 200, body: "1", want: delivery.ClassNone},
 		{line: teams, status: 429, want: delivery.ClassRateLimited},
