@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"penstock/client/apitype"
+	"penstock/cluster"
 	"penstock/event"
 	"penstock/internal/browser"
 	"penstock/internal/limit/unauthenticated"
@@ -122,6 +124,12 @@ func readWebhook(request *inbound.Request, body uploadBody, limits event.Limits)
 func (a inboundAPI) unauthenticatedProblem(err error) *problem {
 	if errors.Is(err, inbound.ErrBadChallenge) {
 		return badRequest(inbound.ErrBadChallenge.Error()).notCommitted()
+	}
+
+	// A valid signature is all that a webhook needs, so the leader has refused this node, as it does after a removal.
+	if refused, ok := errors.AsType[*cluster.ProposeError](err); ok && refused.Reason == cluster.ReasonForbidden {
+		return newProblem(http.StatusServiceUnavailable, apitype.KindNotCommitted, "not committed",
+			"the leader takes no events from this node; try another node").notCommitted()
 	}
 
 	prob := a.ingestProblem(err)

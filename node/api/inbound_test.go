@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client/apitype"
+	"penstock/cluster"
 	"penstock/event"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
@@ -327,4 +328,15 @@ func TestAStalledUploadGivesWayToASignedWebhook(t *testing.T) {
 			require.Equal(t, 503, status)
 		})
 	}
+}
+
+// The leader refuses the proposals of a removed node before that node has learnt of its removal.
+func TestAWebhookThatTheLeaderRefusesFromThisNodeGoesToAnother(t *testing.T) {
+	s := newSurface(t)
+	s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeGitHub}, "x")
+	s.BeforePropose = func(context.Context, []byte) error {
+		return &cluster.ProposeError{Outcome: cluster.NotCommitted, Reason: cluster.ReasonForbidden}
+	}
+
+	require.Equal(t, "no", s.fromGitHub("x", "{}").problem(503, "not-committed").Committed)
 }
