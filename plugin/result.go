@@ -45,6 +45,13 @@ func Gap(err error) error { return classified{err, codes.DataLoss} }
 // IsGap reports whether err has the mark of Gap, on either side of the socket.
 func IsGap(err error) bool { return status.Code(err) == codes.DataLoss }
 
+// Critical marks an error from a source's Open or Read that endangers the other system for as long as it lasts, because the
+// unread records fill its disk. The node retries as usual, but its finding is critical.
+func Critical(err error) error { return classified{err, codes.Aborted} }
+
+// IsCritical reports whether err has the mark of Critical, on either side of the socket.
+func IsCritical(err error) bool { return status.Code(err) == codes.Aborted }
+
 // Permanent marks an error that a retry would not fix. The mark survives wrapping. Unmarked errors are transient.
 func Permanent(err error) error { return classified{err, codes.FailedPrecondition} }
 

@@ -530,7 +530,10 @@ type Description struct {
 	PreparesSchemas bool `protobuf:"varint,4,opt,name=prepares_schemas,json=preparesSchemas,proto3" json:"prepares_schemas,omitempty"`
 	// The sink does not rely on the ids of batches, and asks for several waiting ones in one attempt. Then a backlog
 	// drains at the speed of full batches, however far away the destination is. EXACTNESS_OVERWRITE does not allow this.
-	JoinsBatches  bool `protobuf:"varint,5,opt,name=joins_batches,json=joinsBatches,proto3" json:"joins_batches,omitempty"`
+	JoinsBatches bool `protobuf:"varint,5,opt,name=joins_batches,json=joinsBatches,proto3" json:"joins_batches,omitempty"`
+	// The destination would be wrong if it missed an event, as a copy of a table would. If the channel parks, the sink then
+	// gets no event from behind poison until that is discarded or delivered. Filtered events hold nothing back.
+	StopsAtPoison bool `protobuf:"varint,6,opt,name=stops_at_poison,json=stopsAtPoison,proto3" json:"stops_at_poison,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -596,6 +599,13 @@ func (x *Description) GetPreparesSchemas() bool {
 func (x *Description) GetJoinsBatches() bool {
 	if x != nil {
 		return x.JoinsBatches
+	}
+	return false
+}
+
+func (x *Description) GetStopsAtPoison() bool {
+	if x != nil {
+		return x.StopsAtPoison
 	}
 	return false
 }
@@ -980,13 +990,14 @@ const file_connector_proto_rawDesc = "" +
 	"\x0eUpstreamSource\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
 	"\tconnector\x18\x02 \x01(\tR\tconnector\x12\x18\n" +
-	"\aoutline\x18\x03 \x01(\fR\aoutline\"\xdc\x01\n" +
+	"\aoutline\x18\x03 \x01(\fR\aoutline\"\x84\x02\n" +
 	"\vDescription\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12;\n" +
 	"\texactness\x18\x02 \x01(\x0e2\x1d.penstock.plugin.v1.ExactnessR\texactness\x12&\n" +
 	"\x0fdedup_window_ms\x18\x03 \x01(\x04R\rdedupWindowMs\x12)\n" +
 	"\x10prepares_schemas\x18\x04 \x01(\bR\x0fpreparesSchemas\x12#\n" +
-	"\rjoins_batches\x18\x05 \x01(\bR\fjoinsBatches\"e\n" +
+	"\rjoins_batches\x18\x05 \x01(\bR\fjoinsBatches\x12&\n" +
+	"\x0fstops_at_poison\x18\x06 \x01(\bR\rstopsAtPoison\"e\n" +
 	"\aFinding\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x0e\n" +
 	"\x02ok\x18\x02 \x01(\bR\x02ok\x12\x16\n" +

@@ -32,7 +32,8 @@ const (
 //
 // A call of any service fails with a gRPC status whose message an operator can act on. The codes UNAUTHENTICATED and
 // PERMISSION_DENIED mean the class auth. INVALID_ARGUMENT and FAILED_PRECONDITION mean permanent. DATA_LOSS from a source
-// reports a gap. All others are transient.
+// reports a gap. All others are transient. ABORTED from a source also makes its finding critical, and is for a failure
+// during which the unread records fill the other system's disk.
 type ConnectorClient interface {
 	// Describe validates the configuration and declares the connector's abilities. It must not use the network.
 	Describe(ctx context.Context, in *Instance, opts ...grpc.CallOption) (*Description, error)
@@ -88,7 +89,8 @@ func (c *connectorClient) Gauges(ctx context.Context, in *Empty, opts ...grpc.Ca
 //
 // A call of any service fails with a gRPC status whose message an operator can act on. The codes UNAUTHENTICATED and
 // PERMISSION_DENIED mean the class auth. INVALID_ARGUMENT and FAILED_PRECONDITION mean permanent. DATA_LOSS from a source
-// reports a gap. All others are transient.
+// reports a gap. All others are transient. ABORTED from a source also makes its finding critical, and is for a failure
+// during which the unread records fill the other system's disk.
 type ConnectorServer interface {
 	// Describe validates the configuration and declares the connector's abilities. It must not use the network.
 	Describe(context.Context, *Instance) (*Description, error)

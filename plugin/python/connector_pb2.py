@@ -13,7 +13,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x0f\x63onnector.proto\x12\x12penstock.plugin.v1\"\x07\n\x05\x45mpty\"\xdb\x01\n\x08Instance\x12\x11\n\tconnector\x18\x01 \x01(\t\x12&\n\x04role\x18\x02 \x01(\x0e\x32\x18.penstock.plugin.v1.Role\x12\x0e\n\x06\x63onfig\x18\x03 \x01(\x0c\x12\x12\n\ncluster_id\x18\x04 \x01(\t\x12\x0f\n\x07\x63hannel\x18\x05 \x01(\t\x12\x0c\n\x04name\x18\x06 \x01(\t\x12\x12\n\ngeneration\x18\x07 \x01(\x04\x12\r\n\x05\x65poch\x18\x08 \x01(\x04\x12.\n\x08upstream\x18\t \x01(\x0b\x32\x1c.penstock.plugin.v1.Upstream\"o\n\x08Upstream\x12\r\n\x05order\x18\x01 \x01(\t\x12\r\n\x05parks\x18\x02 \x01(\x08\x12\x10\n\x08\x66iltered\x18\x03 \x01(\x08\x12\x33\n\x07sources\x18\x04 \x03(\x0b\x32\".penstock.plugin.v1.UpstreamSource\"B\n\x0eUpstreamSource\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tconnector\x18\x02 \x01(\t\x12\x0f\n\x07outline\x18\x03 \x01(\x0c\"\x9a\x01\n\x0b\x44\x65scription\x12\x0f\n\x07version\x18\x01 \x01(\t\x12\x30\n\texactness\x18\x02 \x01(\x0e\x32\x1d.penstock.plugin.v1.Exactness\x12\x17\n\x0f\x64\x65\x64up_window_ms\x18\x03 \x01(\x04\x12\x18\n\x10prepares_schemas\x18\x04 \x01(\x08\x12\x15\n\rjoins_batches\x18\x05 \x01(\x08\"G\n\x07\x46inding\x12\x0f\n\x07subject\x18\x01 \x01(\t\x12\n\n\x02ok\x18\x02 \x01(\x08\x12\x0e\n\x06\x64\x65tail\x18\x03 \x01(\t\x12\x0f\n\x07warning\x18\x04 \x01(\x08\"O\n\rCheckResponse\x12-\n\x08\x66indings\x18\x01 \x03(\x0b\x32\x1b.penstock.plugin.v1.Finding\x12\x0f\n\x07outline\x18\x02 \x01(\x0c\"\x7f\n\x0eGaugesResponse\x12>\n\x06gauges\x18\x01 \x03(\x0b\x32..penstock.plugin.v1.GaugesResponse.GaugesEntry\x1a-\n\x0bGaugesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x01:\x02\x38\x01\"Y\n\tExtension\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t\x12/\n\x04kind\x18\x03 \x01(\x0e\x32!.penstock.plugin.v1.ExtensionKind\"\xf2\x01\n\x05\x45vent\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0e\n\x06source\x18\x02 \x01(\t\x12\x0c\n\x04type\x18\x03 \x01(\t\x12\x0f\n\x07subject\x18\x04 \x01(\t\x12\x0c\n\x04time\x18\x05 \x01(\t\x12\x19\n\x11\x64\x61ta_content_type\x18\x06 \x01(\t\x12\x13\n\x0b\x64\x61ta_schema\x18\x07 \x01(\t\x12\x31\n\nextensions\x18\x08 \x03(\x0b\x32\x1d.penstock.plugin.v1.Extension\x12\x0c\n\x04\x64\x61ta\x18\t \x01(\x0c\x12/\n\tdata_kind\x18\n \x01(\x0e\x32\x1c.penstock.plugin.v1.DataKind*<\n\x04Role\x12\x14\n\x10ROLE_UNSPECIFIED\x10\x00\x12\x0f\n\x0bROLE_SOURCE\x10\x01\x12\r\n\tROLE_SINK\x10\x02*h\n\tExactness\x12\x12\n\x0e\x45XACTNESS_NONE\x10\x00\x12\x19\n\x15\x45XACTNESS_TRANSACTION\x10\x01\x12\x17\n\x13\x45XACTNESS_OVERWRITE\x10\x02\x12\x13\n\x0f\x45XACTNESS_DEDUP\x10\x03*\\\n\x08\x44\x61taKind\x12\x12\n\x0e\x44\x41TA_KIND_NONE\x10\x00\x12\x12\n\x0e\x44\x41TA_KIND_JSON\x10\x01\x12\x12\n\x0e\x44\x41TA_KIND_TEXT\x10\x02\x12\x14\n\x10\x44\x41TA_KIND_BINARY\x10\x03*b\n\rExtensionKind\x12\x19\n\x15\x45XTENSION_KIND_STRING\x10\x00\x12\x1a\n\x16\x45XTENSION_KIND_INTEGER\x10\x01\x12\x1a\n\x16\x45XTENSION_KIND_BOOLEAN\x10\x02\x32\xe9\x01\n\tConnector\x12I\n\x08\x44\x65scribe\x12\x1c.penstock.plugin.v1.Instance\x1a\x1f.penstock.plugin.v1.Description\x12H\n\x05\x43heck\x12\x1c.penstock.plugin.v1.Instance\x1a!.penstock.plugin.v1.CheckResponse\x12G\n\x06Gauges\x12\x19.penstock.plugin.v1.Empty\x1a\".penstock.plugin.v1.GaugesResponseB\x1aZ\x18penstock/plugin/pluginv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x0f\x63onnector.proto\x12\x12penstock.plugin.v1\"\x07\n\x05\x45mpty\"\xdb\x01\n\x08Instance\x12\x11\n\tconnector\x18\x01 \x01(\t\x12&\n\x04role\x18\x02 \x01(\x0e\x32\x18.penstock.plugin.v1.Role\x12\x0e\n\x06\x63onfig\x18\x03 \x01(\x0c\x12\x12\n\ncluster_id\x18\x04 \x01(\t\x12\x0f\n\x07\x63hannel\x18\x05 \x01(\t\x12\x0c\n\x04name\x18\x06 \x01(\t\x12\x12\n\ngeneration\x18\x07 \x01(\x04\x12\r\n\x05\x65poch\x18\x08 \x01(\x04\x12.\n\x08upstream\x18\t \x01(\x0b\x32\x1c.penstock.plugin.v1.Upstream\"o\n\x08Upstream\x12\r\n\x05order\x18\x01 \x01(\t\x12\r\n\x05parks\x18\x02 \x01(\x08\x12\x10\n\x08\x66iltered\x18\x03 \x01(\x08\x12\x33\n\x07sources\x18\x04 \x03(\x0b\x32\".penstock.plugin.v1.UpstreamSource\"B\n\x0eUpstreamSource\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x11\n\tconnector\x18\x02 \x01(\t\x12\x0f\n\x07outline\x18\x03 \x01(\x0c\"\xb3\x01\n\x0b\x44\x65scription\x12\x0f\n\x07version\x18\x01 \x01(\t\x12\x30\n\texactness\x18\x02 \x01(\x0e\x32\x1d.penstock.plugin.v1.Exactness\x12\x17\n\x0f\x64\x65\x64up_window_ms\x18\x03 \x01(\x04\x12\x18\n\x10prepares_schemas\x18\x04 \x01(\x08\x12\x15\n\rjoins_batches\x18\x05 \x01(\x08\x12\x17\n\x0fstops_at_poison\x18\x06 \x01(\x08\"G\n\x07\x46inding\x12\x0f\n\x07subject\x18\x01 \x01(\t\x12\n\n\x02ok\x18\x02 \x01(\x08\x12\x0e\n\x06\x64\x65tail\x18\x03 \x01(\t\x12\x0f\n\x07warning\x18\x04 \x01(\x08\"O\n\rCheckResponse\x12-\n\x08\x66indings\x18\x01 \x03(\x0b\x32\x1b.penstock.plugin.v1.Finding\x12\x0f\n\x07outline\x18\x02 \x01(\x0c\"\x7f\n\x0eGaugesResponse\x12>\n\x06gauges\x18\x01 \x03(\x0b\x32..penstock.plugin.v1.GaugesResponse.GaugesEntry\x1a-\n\x0bGaugesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x01:\x02\x38\x01\"Y\n\tExtension\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t\x12/\n\x04kind\x18\x03 \x01(\x0e\x32!.penstock.plugin.v1.ExtensionKind\"\xf2\x01\n\x05\x45vent\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0e\n\x06source\x18\x02 \x01(\t\x12\x0c\n\x04type\x18\x03 \x01(\t\x12\x0f\n\x07subject\x18\x04 \x01(\t\x12\x0c\n\x04time\x18\x05 \x01(\t\x12\x19\n\x11\x64\x61ta_content_type\x18\x06 \x01(\t\x12\x13\n\x0b\x64\x61ta_schema\x18\x07 \x01(\t\x12\x31\n\nextensions\x18\x08 \x03(\x0b\x32\x1d.penstock.plugin.v1.Extension\x12\x0c\n\x04\x64\x61ta\x18\t \x01(\x0c\x12/\n\tdata_kind\x18\n \x01(\x0e\x32\x1c.penstock.plugin.v1.DataKind*<\n\x04Role\x12\x14\n\x10ROLE_UNSPECIFIED\x10\x00\x12\x0f\n\x0bROLE_SOURCE\x10\x01\x12\r\n\tROLE_SINK\x10\x02*h\n\tExactness\x12\x12\n\x0e\x45XACTNESS_NONE\x10\x00\x12\x19\n\x15\x45XACTNESS_TRANSACTION\x10\x01\x12\x17\n\x13\x45XACTNESS_OVERWRITE\x10\x02\x12\x13\n\x0f\x45XACTNESS_DEDUP\x10\x03*\\\n\x08\x44\x61taKind\x12\x12\n\x0e\x44\x41TA_KIND_NONE\x10\x00\x12\x12\n\x0e\x44\x41TA_KIND_JSON\x10\x01\x12\x12\n\x0e\x44\x41TA_KIND_TEXT\x10\x02\x12\x14\n\x10\x44\x41TA_KIND_BINARY\x10\x03*b\n\rExtensionKind\x12\x19\n\x15\x45XTENSION_KIND_STRING\x10\x00\x12\x1a\n\x16\x45XTENSION_KIND_INTEGER\x10\x01\x12\x1a\n\x16\x45XTENSION_KIND_BOOLEAN\x10\x02\x32\xe9\x01\n\tConnector\x12I\n\x08\x44\x65scribe\x12\x1c.penstock.plugin.v1.Instance\x1a\x1f.penstock.plugin.v1.Description\x12H\n\x05\x43heck\x12\x1c.penstock.plugin.v1.Instance\x1a!.penstock.plugin.v1.CheckResponse\x12G\n\x06Gauges\x12\x19.penstock.plugin.v1.Empty\x1a\".penstock.plugin.v1.GaugesResponseB\x1aZ\x18penstock/plugin/pluginv1b\x06proto3')
 
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, globals())
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'connector_pb2', globals())
@@ -23,14 +23,14 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   DESCRIPTOR._serialized_options = b'Z\030penstock/plugin/pluginv1'
   _GAUGESRESPONSE_GAUGESENTRY._options = None
   _GAUGESRESPONSE_GAUGESENTRY._serialized_options = b'8\001'
-  _ROLE._serialized_start=1227
-  _ROLE._serialized_end=1287
-  _EXACTNESS._serialized_start=1289
-  _EXACTNESS._serialized_end=1393
-  _DATAKIND._serialized_start=1395
-  _DATAKIND._serialized_end=1487
-  _EXTENSIONKIND._serialized_start=1489
-  _EXTENSIONKIND._serialized_end=1587
+  _ROLE._serialized_start=1252
+  _ROLE._serialized_end=1312
+  _EXACTNESS._serialized_start=1314
+  _EXACTNESS._serialized_end=1418
+  _DATAKIND._serialized_start=1420
+  _DATAKIND._serialized_end=1512
+  _EXTENSIONKIND._serialized_start=1514
+  _EXTENSIONKIND._serialized_end=1612
   _EMPTY._serialized_start=39
   _EMPTY._serialized_end=46
   _INSTANCE._serialized_start=49
@@ -40,19 +40,19 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   _UPSTREAMSOURCE._serialized_start=383
   _UPSTREAMSOURCE._serialized_end=449
   _DESCRIPTION._serialized_start=452
-  _DESCRIPTION._serialized_end=606
-  _FINDING._serialized_start=608
-  _FINDING._serialized_end=679
-  _CHECKRESPONSE._serialized_start=681
-  _CHECKRESPONSE._serialized_end=760
-  _GAUGESRESPONSE._serialized_start=762
-  _GAUGESRESPONSE._serialized_end=889
-  _GAUGESRESPONSE_GAUGESENTRY._serialized_start=844
-  _GAUGESRESPONSE_GAUGESENTRY._serialized_end=889
-  _EXTENSION._serialized_start=891
-  _EXTENSION._serialized_end=980
-  _EVENT._serialized_start=983
-  _EVENT._serialized_end=1225
-  _CONNECTOR._serialized_start=1590
-  _CONNECTOR._serialized_end=1823
+  _DESCRIPTION._serialized_end=631
+  _FINDING._serialized_start=633
+  _FINDING._serialized_end=704
+  _CHECKRESPONSE._serialized_start=706
+  _CHECKRESPONSE._serialized_end=785
+  _GAUGESRESPONSE._serialized_start=787
+  _GAUGESRESPONSE._serialized_end=914
+  _GAUGESRESPONSE_GAUGESENTRY._serialized_start=869
+  _GAUGESRESPONSE_GAUGESENTRY._serialized_end=914
+  _EXTENSION._serialized_start=916
+  _EXTENSION._serialized_end=1005
+  _EVENT._serialized_start=1008
+  _EVENT._serialized_end=1250
+  _CONNECTOR._serialized_start=1615
+  _CONNECTOR._serialized_end=1848
 # @@protoc_insertion_point(module_scope)
