@@ -94,7 +94,8 @@ type Source struct {
 	Name       string             `json:"name"`
 	State      string             `json:"state"`
 	Error      string             `json:"error,omitempty"`
-	Failures   uint64             `json:"failures"` // since the source started on this owner
+	Critical   bool               `json:"critical,omitempty"` // the error endangers the other system's disk
+	Failures   uint64             `json:"failures"`           // since the source started on this owner
 	Gauges     map[string]float64 `json:"gauges,omitempty"`
 	Removed    bool               `json:"removed,omitempty"` // only its cleanup upstream remains
 	Owner      string             `json:"owner"`

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,8 +24,6 @@ const (
 	linger = 10 * time.Millisecond
 	// maxSilence is the time in which the server must respond to a heartbeat.
 	maxSilence = 2 * time.Minute
-
-	stateShuttingDown = "57P03"
 )
 
 // replicationParameters fix the text form of values, whatever the server's defaults are.
@@ -56,8 +55,8 @@ type replication struct {
 	slot        slot
 	publication publication
 	heartbeat   time.Duration
-	acked       atomic.Uint64 // the LSN of the last checkpoint that this process has seen committed
-	released    atomic.Bool   // watch has closed the connection
+	acked       atomic.Uint64         // the LSN of the last checkpoint that this process has seen committed
+	released    atomic.Pointer[error] // why the source has closed its connection, if it has
 
 	// withoutSnapshot is the stored checkpoint less its snapshot, if it has one although the setting is now off. It never changes.
 	withoutSnapshot []byte
@@ -76,7 +75,6 @@ type replication struct {
 	from, stride pglogrepl.LSN // the start of the stream, and the last step over an accepted gap
 	offset       uint64        // never decreases, even if the server's WAL does
 	returned     []byte        // the checkpoint of the last batch
-	confirmed    uint64        // the last LSN that Read has sent to the server
 
 	nextHeartbeat  time.Time // when to ask the server for its position
 	nextCheckpoint time.Time // when a position without records is worth a log entry
@@ -129,12 +127,28 @@ func (r *replication) open(ctx context.Context, withSnapshot bool) (err error) {
 		}
 	}
 
+	if err := refuseIfSynchronous(ctx, r.slot.pool); err != nil {
+		return cmp.Or(r.reserveSlot(ctx), err)
+	}
+
 	if err := r.resume(ctx); err != nil || !withSnapshot {
 		return err
 	}
 
 	r.stream.snapshot, err = openSnapshot(ctx, r.publication, r.stream)
 	return err
+}
+
+// reserveSlot creates the slot of a new source that can't stream yet, so that it misses no change in the meantime.
+func (r *replication) reserveSlot(ctx context.Context) error {
+	if r.stream.at.Stream != "" || r.inherits {
+		return nil
+	}
+
+	if err := r.comparePublication(ctx); err != nil {
+		return err
+	}
+	return r.ensureSlot(ctx)
 }
 
 // Read ends a batch between two transactions, unless a transaction exceeds the request's limits.
@@ -225,71 +239,18 @@ func (r *replication) step(ctx context.Context, until time.Time, empty bool) err
 		return r.stream.snapshot.fetch(ctx)
 	}
 
-	err := r.confirm(ctx)
+	err := r.sendHeartbeat(ctx)
 	if err == nil {
 		err = r.receive(ctx, until)
 	}
-	switch {
-	case err == nil:
+	if err == nil {
 		return nil
-	case r.released.Load():
-		return errors.New("the source has closed its connection, because the server began to shut down")
+	}
+
+	if reason := r.released.Load(); reason != nil {
+		return *reason
 	}
 	return r.handleStreamError(ctx, err)
-}
-
-// confirm lets the server forget the acknowledged changes. A heartbeat also asks for the server's position, which
-// moves the slot past the WAL of other tables and databases.
-func (r *replication) confirm(ctx context.Context) error {
-	acked := r.acked.Load()
-	heartbeat := time.Now().After(r.nextHeartbeat)
-	if acked == r.confirmed && !heartbeat {
-		return nil
-	}
-
-	if heartbeat {
-		r.nextHeartbeat = time.Now().Add(r.heartbeat)
-	}
-	r.confirmed = acked
-
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.sendStatus(ctx, heartbeat)
-}
-
-// sendStatus reports the acknowledged position to the server. The caller must hold r.mu.
-func (r *replication) sendStatus(ctx context.Context, wantReply bool) error {
-	status := pglogrepl.StandbyStatusUpdate{WALWritePosition: pglogrepl.LSN(r.acked.Load()), ReplyRequested: wantReply}
-	if err := pglogrepl.SendStandbyStatusUpdate(ctx, r.conn, status); err != nil {
-		return fmt.Errorf("confirm %s: %w", status.WALWritePosition, err)
-	}
-	return nil
-}
-
-// watch updates the gauges and keeps the connection alive until ctx ends, because the node may not call Read for hours. If
-// the server starts to shut down, watch closes the connection, since the server would otherwise wait until all changes have
-// been read.
-func (r *replication) watch(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(min(r.heartbeat, time.Second)):
-		}
-
-		attempt, cancel := context.WithTimeout(ctx, connectTimeout)
-		_, err := r.slot.inspect(attempt) // Read reports all errors
-		cancel()
-
-		r.mu.Lock()
-		if hasState(err, stateShuttingDown) {
-			r.released.Store(true)
-			_ = r.conn.Conn().Close()
-		} else if !r.conn.IsClosed() {
-			_ = r.sendStatus(ctx, false)
-		}
-		r.mu.Unlock()
-	}
 }
 
 // receive handles the next message, if it arrives in time.
@@ -354,23 +315,6 @@ func (r *replication) handle(ctx context.Context, data []byte) error {
 		return nil
 	}
 	return errors.New("unknown replication message")
-}
-
-// Ack records the committed position. It leaves sending it to Read and watch, because Read may be blocked on the
-// connection.
-func (r *replication) Ack(_ context.Context, req *plugin.AckRequest) error {
-	// This position must not be confirmed, because it was returned before the server's history had been compared with ours.
-	if bytes.Equal(req.Checkpoint, r.withoutSnapshot) {
-		return nil
-	}
-
-	at, err := decodeCheckpoint(req.Checkpoint)
-	if err != nil {
-		return err
-	}
-
-	r.acked.Store(at.LSN)
-	return nil
 }
 
 func (r *replication) Close() error {

@@ -77,7 +77,7 @@ func (Source) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding 
 
 	findings := c.check(ctx, steps, risks...)
 	if c.Outbox == "" && findings[0].Ok {
-		findings = append(findings, plugin.Checked("replication connection", c.checkReplication(ctx)))
+		findings = append(findings, c.checkReplication(ctx)...)
 	}
 	return findings
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/jackc/pgx/v5/pgxpool"
+
 	"penstock/plugin"
 )
 
@@ -42,14 +44,24 @@ func rejectIfAny(ctx context.Context, db querier, query string, args ...any) err
 	return nil
 }
 
-// checkReplication opens the connection that the stream needs. It leaves the slot alone.
-func (c sourceConfig) checkReplication(ctx context.Context) error {
+// checkReplication finds out whether the source could stream.
+func (c sourceConfig) checkReplication(ctx context.Context) []*plugin.Finding {
+	const connection = "replication connection"
+
 	pool, err := c.connect(ctx)
 	if err != nil {
-		return err
+		return []*plugin.Finding{plugin.Checked(connection, err)}
 	}
 	defer pool.Close()
 
+	return []*plugin.Finding{
+		plugin.Checked(synchronousSetting, refuseIfSynchronous(ctx, pool)),
+		plugin.Checked(connection, c.tryReplication(ctx, pool)),
+	}
+}
+
+// tryReplication opens the connection that the stream needs. It leaves the slot alone.
+func (c sourceConfig) tryReplication(ctx context.Context, pool *pgxpool.Pool) error {
 	conn, err := connectReplication(ctx, pool)
 	if err != nil {
 		return err

@@ -296,11 +296,14 @@ func sourceFinding(s apitype.ChannelSource) apitype.Finding {
 		Consequence: "Records pile up in the other system.",
 		Remedy:      "Fix the cause, and the source will retry automatically.",
 	}
+	if s.Critical {
+		f.Consequence = "The other system retains a growing log for the source, such as a database's WAL, which can fill its disk."
+	}
 	if !s.GapSince.IsZero() {
 		f.Title = "Source " + s.Channel + "/" + s.Name + " has stopped at a gap"
 		f.Remedy = "Repair the other system and retry the source, or skip the gap and accept the loss."
 	}
-	return sourceFailing.of(severity(!s.GapSince.IsZero()), f)
+	return sourceFailing.of(severity(s.Critical || !s.GapSince.IsZero()), f)
 }
 
 // headline answers "is anything wrong?" in one line.
