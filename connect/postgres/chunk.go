@@ -58,10 +58,8 @@ func (v view) sees(xid uint32) bool { return int32(xid-v.next) < 0 && !slices.Co
 func beginChunk() string {
 	sql := `BEGIN ISOLATION LEVEL REPEATABLE READ, READ WRITE; SET LOCAL synchronous_commit = local;
 		SET LOCAL idle_in_transaction_session_timeout = '30s'; SET LOCAL client_encoding = 'SQL_ASCII'; SET LOCAL jit = off;`
-	for name, value := range replicationParameters {
-		if name != "replication" {
-			sql += fmt.Sprintf("SET LOCAL %s = '%s';", name, value)
-		}
+	for name, value := range textFormat {
+		sql += fmt.Sprintf("SET LOCAL %s = '%s';", name, value)
 	}
 	return sql
 }

@@ -186,7 +186,11 @@ func (r *replication) ensureSlot(ctx context.Context) error {
 // startStream starts replication. known is the LSN up to which the channel has all of the server's changes, and a slot that
 // has moved past it is a gap.
 func (r *replication) startStream(ctx context.Context, known uint64) error {
-	var err error
+	err := limitSenderTimeout(ctx, r.conn)
+	if err != nil {
+		return err
+	}
+
 	if r.stream.text, err = stopConverting(ctx, r.conn, r.slot.pool); err != nil {
 		return err
 	}

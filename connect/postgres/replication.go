@@ -24,22 +24,15 @@ const (
 	linger = 10 * time.Millisecond
 	// maxSilence is the time in which the server must respond to a heartbeat.
 	maxSilence = 2 * time.Minute
+	// maxSenderTimeout is PostgreSQL's default for wal_sender_timeout.
+	maxSenderTimeout = time.Minute
 )
-
-// replicationParameters fix the text form of values, whatever the server's defaults are.
-var replicationParameters = map[string]string{
-	"replication":        "database",
-	"DateStyle":          "ISO",
-	"IntervalStyle":      "iso_8601",
-	"TimeZone":           "UTC",
-	"extra_float_digits": "3",
-	"bytea_output":       "hex",
-}
 
 // connectReplication opens a replication connection with the settings of the pool.
 func connectReplication(ctx context.Context, pool *pgxpool.Pool) (*pgconn.PgConn, error) {
 	settings := &pool.Config().ConnConfig.Config
-	maps.Copy(settings.RuntimeParams, replicationParameters)
+	maps.Copy(settings.RuntimeParams, textFormat)
+	settings.RuntimeParams["replication"] = "database"
 	settings.RuntimeParams["client_min_messages"] = "warning" // PostgreSQL 18 reports a gap with a warning
 
 	conn, err := pgconn.ConnectConfig(ctx, settings)
@@ -47,6 +40,18 @@ func connectReplication(ctx context.Context, pool *pgxpool.Pool) (*pgconn.PgConn
 		return nil, fmt.Errorf("open a replication connection, which needs the server's own address, not a pooler's: %w", err)
 	}
 	return conn, nil
+}
+
+// limitSenderTimeout lowers a long wal_sender_timeout for this connection. While the server passes over a transaction that
+// the publication leaves out, it responds only after half of that time, which must be well within maxSilence. It responds
+// at once if the timeout is 0.
+func limitSenderTimeout(ctx context.Context, conn *pgconn.PgConn) error {
+	sql := fmt.Sprintf(`SELECT set_config(name, '%[1]d', false) FROM pg_settings
+		WHERE CASE name WHEN 'wal_sender_timeout' THEN setting::int > %[1]d END`, maxSenderTimeout.Milliseconds())
+	if err := conn.Exec(ctx, sql).Close(); err != nil {
+		return fmt.Errorf("set wal_sender_timeout: %w", err)
+	}
+	return nil
 }
 
 // replication reads a slot. It confirms only positions that the node has committed, so the slot is never ahead of

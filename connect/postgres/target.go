@@ -28,9 +28,7 @@ type target struct {
 // triggers to those enabled for replicas, as a subscription does. They simply try this rather than check the privilege,
 // because managed servers grant it in their own ways.
 var applySettings = []string{
-	`SELECT set_config('DateStyle', 'ISO', true), set_config('IntervalStyle', 'iso_8601', true), set_config('TimeZone', 'UTC', true),
-		set_config('extra_float_digits', '3', true), set_config('bytea_output', 'hex', true), set_config('array_nulls', 'on', true),
-		set_config('xmloption', 'content', true), set_config('jit', 'off', true)`,
+	setTextFormat + `, set_config('array_nulls', 'on', true), set_config('xmloption', 'content', true), set_config('jit', 'off', true)`,
 	`DO 'BEGIN SET LOCAL session_replication_role = replica; EXCEPTION WHEN insufficient_privilege THEN END'`,
 }
 
