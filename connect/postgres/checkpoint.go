@@ -29,6 +29,8 @@ type checkpoint struct {
 
 	// Members has the catalog entries of the publication.
 	Members members `json:"members,omitempty"`
+	// Tables has the names of its tables. A checkpoint of 0.3.0 lacks them until the first comparison.
+	Tables tableNames `json:"tables,omitempty"`
 
 	// Accepted is where the server's WAL ended when an operator last skipped a gap. Since then, Suffix is appended to every
 	// event ID, because the server may be reusing LSNs, and its clock may have been set back with it.

@@ -3,6 +3,8 @@ package postgres
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -11,7 +13,7 @@ import (
 	"penstock/plugin"
 )
 
-// maxMembers bounds the size of the members in a checkpoint to 24 KB.
+// maxMembers bounds the size of the members in a checkpoint to 24 KB, and that of the tables' names to 15 KB.
 const maxMembers = 1000
 
 type publication struct {
@@ -59,8 +61,8 @@ func (p publication) members(ctx context.Context) ([]member, error) {
 	return all, nil
 }
 
-// comparePublication reports a gap if the publication was dropped or replaced, or if a table was removed from it and added
-// again.
+// comparePublication reports a gap if the publication was dropped or replaced, if a table was removed from it and added
+// again, or if another table has taken the name of a published one.
 func (r *replication) comparePublication(ctx context.Context) error {
 	at, name := &r.stream.at, r.publication.name
 	all, err := r.publication.members(ctx)
@@ -81,6 +83,10 @@ func (r *replication) comparePublication(ctx context.Context) error {
 			return r.gap("publication %s: %s was removed and added again, or has a new definition: changes may be missing", name, m.Name)
 		}
 		current[m.Object] = m.Entry
+	}
+
+	if err := r.compareTableNames(ctx, slices.Collect(maps.Keys(current))); err != nil {
+		return err
 	}
 
 	// Keep former members too, so that we notice if they come back.
