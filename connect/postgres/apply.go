@@ -21,6 +21,7 @@ type applier struct {
 	// targets maps each source table to the quoted, schema-qualified name of its target. It also keeps a producer from
 	// writing to any other table.
 	targets map[string]string
+	guard   gapGuard
 }
 
 // newApplier finds the targets. It looks for a name without a schema in the schemas of path.
@@ -66,10 +67,16 @@ func (a applier) start(opening *pgx.Batch, deliveries []*plugin.Delivery) writeF
 	changes := map[uint64]change{}
 	decodeErrs := map[uint64]error{}
 	used := map[string]bool{}
+	unmarked := map[string]*[]string{} // the targets that have yet to be seen empty, by gap
 	for _, d := range deliveries {
-		changes[d.Seq], decodeErrs[d.Seq] = decodeChange(d.Event)
-		if name, ok := a.targets[changes[d.Seq].Table]; ok {
+		c, err := decodeChange(d.Event)
+		changes[d.Seq], decodeErrs[d.Seq] = c, err
+
+		if name, ok := a.targets[c.Table]; ok {
 			used[name] = true
+		}
+		if c.gap != "" && unmarked[c.gap] == nil {
+			unmarked[c.gap] = a.guard.unmarked(opening, c.gap)
 		}
 	}
 
@@ -96,12 +103,37 @@ func (a applier) start(opening *pgx.Batch, deliveries []*plugin.Delivery) writeF
 			}
 		}
 
-		return runStatements(ctx, conn, statements)
+		return a.run(ctx, conn, statements, unmarked)
 	}
+}
+
+// run executes the statements. Before the first one after each gap, it makes sure that the unmarked targets are empty.
+func (a applier) run(ctx context.Context, conn *pgconn.PgConn, statements []*statement, unmarked map[string]*[]string) error {
+	done := 0
+	for i, s := range statements {
+		names := unmarked[s.gap]
+		if names == nil || len(*names) == 0 {
+			continue
+		}
+		delete(unmarked, s.gap)
+
+		if err := runStatements(ctx, conn, statements[done:i]); err != nil {
+			return err
+		}
+		if err := a.guard.pass(ctx, conn, s.gap, *names); err != nil {
+			return err
+		}
+		done = i
+	}
+	return runStatements(ctx, conn, statements[done:])
 }
 
 // runStatements executes the statements in one round trip. Consecutive statements with the same SQL are parsed only once.
 func runStatements(ctx context.Context, conn *pgconn.PgConn, statements []*statement) error {
+	if len(statements) == 0 {
+		return nil
+	}
+
 	var batch pgconn.Batch
 	for i, s := range statements {
 		if i > 0 && s.sql == statements[i-1].sql {

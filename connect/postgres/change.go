@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"penstock/plugin"
 )
@@ -26,6 +27,9 @@ const keyExtension = "keycolumns"
 // the update is missing a column, the snapshot delivers the whole row later.
 const earlyExtension = "beforesnapshot"
 
+// gapExtension is on every change after a skipped gap. It has the time of the last skip, in Unix milliseconds.
+const gapExtension = "aftergap"
+
 // snapshotType is the type of an event with an existing row.
 const snapshotType = "postgres.snapshot"
 
@@ -44,6 +48,8 @@ type change struct {
 	key []string
 	// early comes from earlyExtension.
 	early bool
+	// gap comes from gapExtension.
+	gap string
 	// existing is set for a row of a snapshot.
 	existing bool
 }
@@ -81,6 +87,9 @@ func decodeChange(e *plugin.Event) (c change, err error) {
 
 	if key := e.Extension(keyExtension); key != "" && json.Unmarshal([]byte(key), &c.key) != nil {
 		return c, fmt.Errorf("the attribute %s is not a JSON array of names", keyExtension)
+	}
+	if c.gap = e.Extension(gapExtension); strings.Trim(c.gap, "0123456789") != "" {
+		return change{}, fmt.Errorf("the attribute %s is not a number", gapExtension)
 	}
 	c.early = e.Extension(earlyExtension) != ""
 	return c, nil

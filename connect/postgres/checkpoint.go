@@ -36,6 +36,8 @@ type checkpoint struct {
 	// event ID, because the server may be reusing LSNs, and its clock may have been set back with it.
 	Accepted uint64 `json:"accepted,omitempty"`
 	Suffix   string `json:"suffix,omitempty"`
+	// Skipped is the value of gapExtension. It is empty if the last skip was made by 0.3.0, so that running copies go on.
+	Skipped string `json:"skipped,omitempty"`
 
 	// Snapshot is nil unless the setting is on.
 	Snapshot *progress `json:"snapshot,omitempty"`

@@ -85,7 +85,7 @@ func (r *replication) gap(format string, args ...any) error {
 }
 
 func gapError(format string, args ...any) error {
-	return plugin.Gap(fmt.Errorf(format+"; if changes are missing, empty the targets of an apply sink before a skip, because no skip brings the deletes", args...))
+	return plugin.Gap(fmt.Errorf(format+"; no skip brings the deletes, so an apply sink stops after one until its targets are empty", args...))
 }
 
 // handleDivergence reports that the server lacks the last transaction in the channel. If an operator has accepted the gap, it
@@ -137,7 +137,8 @@ func (r *replication) resume(ctx context.Context) error {
 	at.Accepted = min(at.Accepted, server.end)
 	if r.skip {
 		at.Accepted = server.end
-		at.Suffix = fmt.Sprint("@", time.Now().UnixMilli())
+		at.Skipped = fmt.Sprint(time.Now().UnixMilli())
+		at.Suffix = "@" + at.Skipped
 	}
 	return nil
 }

@@ -182,6 +182,9 @@ func (s *stream) push(record *plugin.Record, id string, at time.Time, passed fun
 	e.Id = id + s.at.Suffix
 	e.Source = s.at.Stream
 	e.Time = at.UTC().Format(time.RFC3339Nano)
+	if s.at.Skipped != "" {
+		e.Extensions = append(e.Extensions, &plugin.Extension{Name: gapExtension, Value: s.at.Skipped})
+	}
 
 	if len(data) <= maxRecordBytes {
 		s.queue = append(s.queue, queued{record, passed})
