@@ -109,9 +109,10 @@ func (Sink) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding {
 		return []*plugin.Finding{plugin.Checked("configuration", err)}
 	}
 
-	var outdated error
+	var outdated, forgetful error
 	check := func(ctx context.Context, s *session) error {
 		outdated = checkVersion(s.conn.ConnectedServerVersion(), s.stream.CachedInfo().Config.Replicas)
+		forgetful = checkKeepsIDs(s.stream.CachedInfo().Config)
 		return c.check(ctx, s)
 	}
 
@@ -119,7 +120,33 @@ func (Sink) Check(ctx context.Context, in *plugin.Instance) []*plugin.Finding {
 	if outdated != nil {
 		findings = append(findings, plugin.Warning("server version", outdated))
 	}
+	if forgetful != nil {
+		findings = append(findings, plugin.Warning("duplicates", forgetful))
+	}
 	return findings
+}
+
+// checkKeepsIDs reports a stream that can lose a message within its duplicate window. A server that restarts remembers only the
+// ids of the messages that the stream still has. max_age is no risk, because the server keeps the window within it.
+func checkKeepsIDs(stream jetstream.StreamConfig) error {
+	var cause string
+	switch {
+	case stream.Retention == jetstream.WorkQueuePolicy:
+		cause = "a work queue removes each acknowledged message"
+	case stream.Retention == jetstream.InterestPolicy:
+		cause = "a stream with interest retention removes each acknowledged message"
+	case stream.Storage == jetstream.MemoryStorage:
+		cause = "a stream with memory storage can lose its messages"
+	case stream.MaxMsgsPerSubject > 0 && !stream.DiscardNewPerSubject:
+		cause = "max_msgs_per_subject removes older messages"
+	case (stream.MaxMsgs > 0 || stream.MaxBytes > 0) && stream.Discard == jetstream.DiscardOld:
+		cause = "max_msgs or max_bytes removes older messages"
+	default:
+		return nil
+	}
+
+	return fmt.Errorf("delivery is at least once, not exactly once: %s, and NATS forgets the ids of such messages in a restart, "+
+		"so a retry can store an event twice; let the consumers drop duplicates by the event's id", cause)
 }
 
 // checkVersion reports a server that is too old for a stream with that many replicas. A version that it can't parse passes.
@@ -233,12 +260,18 @@ func (s *sink) publish(ctx context.Context, to *session, m *queue.Message) error
 		Data:    m.Body,
 		Header:  nats.Header{"Content-Type": {binding.StructuredType}},
 	}
-	ack, err := to.js.PublishMsg(ctx, msg, jetstream.WithMsgID(m.DedupID), jetstream.WithExpectStream(s.config.Stream))
+
+	// Nats-Expected-Stream would be stored with the message, and make every other stream reject a copy of it.
+	ack, err := to.js.PublishMsg(ctx, msg, jetstream.WithMsgID(m.DedupID))
 	switch {
 	case errors.Is(err, errTooLarge):
 		m.Result = plugin.Failed(plugin.ClassPoison, fmt.Errorf("publish %d bytes: %w", len(m.Body), err))
 	case err != nil:
 		return to.describe("publish to "+s.config.Subject, err)
+	case ack.Stream != s.config.Stream:
+		// The next attempt connects again, and so checks the subject before it sends anything else there.
+		to.conn.Close()
+		return fmt.Errorf("publish to %s: the subject now belongs to stream %s instead of %s", s.config.Subject, ack.Stream, s.config.Stream)
 	case ack.Sequence == 0:
 		// A replicated stream of NATS 2.10 remembers an id even if it has rejected the message or has not stored it yet.
 		return fmt.Errorf("publish to %s: the server calls the message a duplicate, but has not stored it; if the stream was full, "+
