@@ -5,17 +5,21 @@ import (
 	"context"
 	"crypto/md5"
 	"encoding/base64"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"net/http"
+	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	v4 "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	sdk "github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/smithy-go/middleware"
 
-	"penstock/plugin"
+	"penstock/connect/internal/awsconfig"
 )
 
 const (
@@ -48,26 +52,57 @@ func newBucket(ctx context.Context, s settings) (bucket, error) {
 		// The newer checksums need the encoding aws-chunked, which many stores reject or store as it is.
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
+		o.APIOptions = append(o.APIOptions, leaveAcceptEncodingUnsigned)
 	})
 	return bucket{client, s.Bucket, s.Prefix}, nil
 }
 
+// leaveAcceptEncodingUnsigned makes the SDK set that header after it has signed the request, because Google Cloud Storage
+// and some proxies change it before the signature is checked.
+func leaveAcceptEncodingUnsigned(stack *middleware.Stack) error {
+	const id = "DisableAcceptEncodingGzip"
+	setHeader, ok := stack.Finalize.Get(id)
+	if !ok {
+		return nil
+	}
+
+	if _, err := stack.Finalize.Remove(id); err != nil {
+		return err
+	}
+	return stack.Finalize.Add(setHeader, middleware.After)
+}
+
+// isDirectory reports whether b is a directory bucket, as in S3 Express One Zone, or an access point of one. Amazon reserves
+// these suffixes for them.
+func (b bucket) isDirectory() bool {
+	return strings.HasSuffix(b.name, "--x-s3") || strings.HasSuffix(b.name, "--xa-s3")
+}
+
 // hashOnce leaves the body's SHA-256 out of the signature, as the SDK does by itself over TLS. The signature covers
-// Content-MD5, so the store still rejects another body.
+// the checksum, so the store still rejects another body.
 var hashOnce = sdk.WithAPIOptions(v4.SwapComputePayloadSHA256ForUnsignedPayloadMiddleware)
 
 // create writes a new object. It returns errExists if the name is taken.
 func (b bucket) create(ctx context.Context, name, contentType, digest string, body []byte) error {
-	sum := md5.Sum(body)
-	_, err := b.client.PutObject(ctx, &sdk.PutObjectInput{
+	in := &sdk.PutObjectInput{
 		Bucket:      &b.name,
 		Key:         new(b.prefix + name),
 		IfNoneMatch: new("*"),
-		ContentMD5:  new(base64.StdEncoding.EncodeToString(sum[:])),
 		ContentType: &contentType,
 		Metadata:    map[string]string{digestKey: digest},
 		Body:        bytes.NewReader(body),
-	}, hashOnce)
+	}
+
+	// Directory buckets don't support Content-MD5, which is the only checksum that all other stores know.
+	if b.isDirectory() {
+		sum := binary.BigEndian.AppendUint32(nil, crc32.ChecksumIEEE(body))
+		in.ChecksumCRC32 = new(base64.StdEncoding.EncodeToString(sum))
+	} else {
+		sum := md5.Sum(body)
+		in.ContentMD5 = new(base64.StdEncoding.EncodeToString(sum[:]))
+	}
+
+	_, err := b.client.PutObject(ctx, in, hashOnce)
 	if statusOf(err) == http.StatusPreconditionFailed {
 		return errExists
 	}
@@ -103,9 +138,15 @@ func readAll(r io.Reader) ([]byte, error) {
 }
 
 func (b bucket) list(ctx context.Context) error {
+	// A directory bucket lists only whole folders.
+	prefix := b.prefix
+	if b.isDirectory() {
+		prefix = prefix[:strings.LastIndex(prefix, "/")+1]
+	}
+
 	_, err := b.client.ListObjectsV2(ctx, &sdk.ListObjectsV2Input{
 		Bucket:  &b.name,
-		Prefix:  &b.prefix,
+		Prefix:  &prefix,
 		MaxKeys: new(int32(1)),
 	})
 	return b.describe("list", "", err)
@@ -153,11 +194,7 @@ func (b bucket) describe(action, name string, err error) error {
 		err = fmt.Errorf("status %d: %w", status, err)
 	}
 
-	err = fmt.Errorf("%s s3://%s/%s%s: %w", action, b.name, b.prefix, name, err)
-	if status == http.StatusUnauthorized || status == http.StatusForbidden {
-		return plugin.Auth(err)
-	}
-	return err
+	return awsconfig.Classify(status, fmt.Errorf("%s s3://%s/%s%s: %w", action, b.name, b.prefix, name, err))
 }
 
 func statusOf(err error) int {

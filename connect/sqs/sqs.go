@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"net/url"
 	"path"
 	"regexp"
@@ -119,11 +118,7 @@ func (c client) describe(action string, err error) error {
 		status, err = e.HTTPStatusCode(), e.Err // the SDK puts a long request id before the reason
 	}
 
-	err = fmt.Errorf("%s queue %s: %w", action, path.Base(c.url), err)
-	if status == http.StatusUnauthorized || status == http.StatusForbidden {
-		return plugin.Auth(err)
-	}
-	return err
+	return awsconfig.Classify(status, fmt.Errorf("%s queue %s: %w", action, path.Base(c.url), err))
 }
 
 func entryError(e types.BatchResultErrorEntry) error {

@@ -1,4 +1,4 @@
-// Package awsconfig has the settings that the connectors for AWS's services share: region, endpoint and login.
+// Package awsconfig has what the connectors for AWS's services share: region, endpoint, login, and the meaning of errors.
 package awsconfig
 
 import (
