@@ -96,13 +96,14 @@ func (p *push) launch(batch *trackedBatch, cause string) {
 			d.sent = stoppedBy(obstacle)
 		default:
 			d.sent = batch.pushed.permit.Send(p.run.attemptCtx, &Batch{
-				ID:         batch.id,
-				First:      batch.first,
-				Last:       batch.last,
-				Deliveries: d.deliveries,
-				Prior:      prior,
-				Parks:      parks,
-				TooLate:    tooLate,
+				ID:          batch.id,
+				First:       batch.first,
+				Last:        batch.last,
+				Deliveries:  d.deliveries,
+				Prior:       prior,
+				Parks:       parks,
+				FirstPoison: p.cfg.FirstPoison,
+				TooLate:     tooLate,
 			})
 		}
 		return func() { p.onAttempt(d) }

@@ -29,6 +29,8 @@ type Config struct {
 	OnKeyFailure string // park or skip; applies to order key and total
 	// ParksPoison means that a batch that would be parked after a rejection is also parked if its sink calls it poison.
 	ParksPoison bool
+	// FirstPoison, if set, is passed to the sink with each pending batch. See Batch.FirstPoison.
+	FirstPoison func() (seq uint64, ok bool)
 
 	// IDKey is the channel's key, for the fingerprints of failures.
 	IDKey event.IDKey

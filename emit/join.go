@@ -126,6 +126,7 @@ func (p *push) sendJoin(j *join, payloads [][]Delivery) attemptDone {
 	first, last := j.members[0], j.members[len(j.members)-1]
 	all := &Batch{ID: first.id, First: first.first, Last: last.last, Deliveries: slices.Concat(payloads...), Joined: true, TooLate: tooLate}
 	all.Parks = j.parks
+	all.FirstPoison = p.cfg.FirstPoison
 	d.sent = j.leader.pushed.permit.Send(p.run.attemptCtx, all)
 	return d
 }

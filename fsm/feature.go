@@ -144,7 +144,11 @@ func (s *state) rememberUpgrade() {
 func (m *Machine) PredatesLevel2(index uint64) bool {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	return m.mu.feature < secondLevel || index < m.mu.upgradeIndex
+	return m.mu.predatesLevel2(index)
+}
+
+func (s *state) predatesLevel2(index uint64) bool {
+	return s.feature < secondLevel || index < s.upgradeIndex
 }
 
 // HashesKeys reports whether every node knows the spec key keys, so that new emitters may get it by default.

@@ -508,3 +508,22 @@ func (m *Machine) SettledBelow(ref delivery.EmitterRef) uint64 {
 	}
 	return e.low + 1
 }
+
+// FirstPoison returns the sequence number of the emitter's oldest open poison. It ignores events that were accepted below feature
+// level 2, because later events have passed those already.
+func (m *Machine) FirstPoison(ref delivery.EmitterRef) (seq uint64, ok bool) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+
+	e := m.mu.emitter(ref)
+	if e == nil || e.poison == 0 {
+		return 0, false
+	}
+
+	for letter := range m.mu.openLetters(e, LetterQuery{State: StatePoison}, 0) {
+		if !m.mu.predatesLevel2(letter.Position.Index) {
+			return letter.Seq, true
+		}
+	}
+	return 0, false
+}

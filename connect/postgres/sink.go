@@ -53,7 +53,12 @@ type Sink struct{}
 // Describe validates the configuration.
 func (Sink) Describe(in *plugin.Instance) (*plugin.Description, error) {
 	c, err := readSinkConfig(in)
-	return &plugin.Description{Exactness: plugin.ExactnessTransaction, PreparesSchemas: c.Table != "", JoinsBatches: true}, err
+	return &plugin.Description{
+		Exactness:       plugin.ExactnessTransaction,
+		PreparesSchemas: c.Table != "",
+		JoinsBatches:    true,
+		StopsAtPoison:   c.Table == "",
+	}, err
 }
 
 // Check names the missing tables and privileges, and each reason why apply could not keep an exact copy.

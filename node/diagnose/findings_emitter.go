@@ -92,7 +92,8 @@ func (v *view) emitterFindings(e *emitter, groups []*deadletter.Group) (all []ap
 		}))
 	}
 
-	if f, ok := v.stateFinding(e); ok {
+	// Behind poison, that finding would blame the first event that waits, and advise discarding it.
+	if f, ok := v.stateFinding(e); ok && !e.stoppedAtPoison() {
 		f.Event = v.example(e, e.progress.oldest.seq)
 		losing := e.loses() && (emitterDown.is(f) || emitterFailing.is(f))
 		if (e.Retrying > 0 || losing) && e.LastFailure != nil {
@@ -499,6 +500,11 @@ func (v *view) poisonFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 		Consequence: "Poison events are kept, but are not retried automatically.",
 		Remedy:      "Fix the producer or the spec. Then replay the events, or discard them.",
 		Command:     "penstock dlq " + e.String(),
+	}
+	if e.stoppedAtPoison() {
+		f.Consequence = "The emitter has stopped, because its destination must not miss an event."
+		f.Remedy = "Replay the poison once it is valid, or make up for it at the destination and discard it. The emitter then continues by itself."
+		return poison.of(apitype.Critical, f)
 	}
 	if e.loses() {
 		f.Remedy = "Fix the producer or the spec. An at-most-once channel can't replay, so export the events and send them again " +

@@ -9,6 +9,9 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/emit"
+	"penstock/event"
+	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 )
 
@@ -68,5 +71,20 @@ func TestANodeWithoutALeaderExportsNoMergedFinding(t *testing.T) {
 
 		leaderless := view{deps: &c.service.deps}
 		require.Empty(t, leaderless.reliable(findings))
+	})
+}
+
+func TestAnEmitterThatHasStoppedAtPoisonBlamesOnlyThat(t *testing.T) {
+	withThree(t, emit.Status{AtPoison: true}, func(t *testing.T, c *three) {
+		e := c.Emitter("orders", "crm")
+		index := c.Send("orders", "invalid", "waiting").Index
+		outcome := command.Outcome{First: e.NextSeq, Last: e.NextSeq, Kind: delivery.Poison, Positions: []event.Position{{Index: index}}}
+		require.Equal(t, command.OK, c.Report(e, outcome))
+
+		findings := c.watch(t, 5*time.Minute).Findings
+		require.Len(t, findings, 1)
+		require.True(t, poison.is(findings[0]))
+		require.Equal(t, apitype.Critical, findings[0].Severity)
+		require.Contains(t, findings[0].Consequence, "has stopped")
 	})
 }
