@@ -75,7 +75,13 @@ func TestANodeWithoutALeaderExportsNoMergedFinding(t *testing.T) {
 }
 
 func TestAnEmitterThatHasStoppedAtPoisonBlamesOnlyThat(t *testing.T) {
-	withThree(t, emit.Status{AtPoison: true}, func(t *testing.T, c *three) {
+	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
+		// The batch that held the poison has had one attempt, which delivered only the events before it.
+		failure := &delivery.Attempt{At: c.Now(), Class: delivery.ClassTransient, Reason: "it is behind poison"}
+		c.reports["n2"].Emitters[0].Status = emit.Status{
+			AtPoison: true, LastFailure: failure, Retrying: 1, Oldest: c.Now(), OldestFailed: c.Now(), OldestBlocks: true, BehindOldest: 1,
+		}
+
 		e := c.Emitter("orders", "crm")
 		index := c.Send("orders", "invalid", "waiting").Index
 		outcome := command.Outcome{First: e.NextSeq, Last: e.NextSeq, Kind: delivery.Poison, Positions: []event.Position{{Index: index}}}
