@@ -78,15 +78,21 @@ func (r *replication) comparePublication(ctx context.Context) error {
 	}
 
 	current := members{}
+	hasNewMember := false
 	for _, m := range all {
-		if previous, known := at.Members[m.Object]; known && previous != m.Entry && !r.skip {
+		previous, known := at.Members[m.Object]
+		hasNewMember = hasNewMember || !known
+		if known && previous != m.Entry && !r.skip {
 			return r.gap("publication %s: %s was removed and added again, or has a new definition: changes may be missing", name, m.Name)
 		}
 		current[m.Object] = m.Entry
 	}
 
-	if err := r.compareTableNames(ctx, slices.Collect(maps.Keys(current))); err != nil {
-		return err
+	// Comparing the names reads the list of all tables, which is too slow to do for every table that the stream describes.
+	if hasNewMember || time.Now().After(r.nextNameComparison) {
+		if err := r.compareTableNames(ctx, slices.Collect(maps.Keys(current))); err != nil {
+			return err
+		}
 	}
 
 	// Keep former members too, so that we notice if they come back.

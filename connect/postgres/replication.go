@@ -81,10 +81,11 @@ type replication struct {
 	offset       uint64        // never decreases, even if the server's WAL does
 	returned     []byte        // the checkpoint of the last batch
 
-	nextHeartbeat  time.Time // when to ask the server for its position
-	nextCheckpoint time.Time // when a position without records is worth a log entry
-	nextComparison time.Time // when to look for changes of the publication
-	silence        time.Duration
+	nextHeartbeat      time.Time // when to ask the server for its position
+	nextCheckpoint     time.Time // when a position without records is worth a log entry
+	nextComparison     time.Time // when to look for changes of the publication
+	nextNameComparison time.Time // when to look for tables that have taken a published name
+	silence            time.Duration
 }
 
 func openReplication(ctx context.Context, c sourceConfig, pool *pgxpool.Pool, at checkpoint, req *plugin.OpenSourceRequest) (plugin.Source, error) {

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 )
@@ -88,9 +89,16 @@ func (p publication) nameHolders(ctx context.Context, entries []uint32, known []
 		names[i] = t.Name
 	}
 
-	rows, _ := p.pool.Query(ctx, selectNameHolders, p.name, entries, names, 2*maxMembers) // CollectRows returns the error
-	holders, err := pgx.CollectRows(rows, pgx.RowToStructByPos[nameHolder])
-	if err != nil {
+	// With many tables, the server would spend longer on compiling the query than on running it.
+	var batch pgx.Batch
+	batch.Queue(`SELECT set_config('jit', 'off', true)`)
+
+	var holders []nameHolder
+	batch.Queue(selectNameHolders, p.name, entries, names, 2*maxMembers).Query(func(rows pgx.Rows) (err error) {
+		holders, err = pgx.CollectRows(rows, pgx.RowToStructByPos[nameHolder])
+		return err
+	})
+	if err := p.pool.SendBatch(ctx, &batch).Close(); err != nil {
 		return nil, fmt.Errorf("read the tables of publication %s: %w", p.name, err)
 	}
 	return holders, nil
@@ -152,6 +160,7 @@ func (r *replication) compareTableNames(ctx context.Context, entries []uint32) e
 
 	all := slices.Concat(published, former)
 	r.stream.at.Tables = encodeTableNames(all[:min(len(all), maxMembers)])
+	r.nextNameComparison = time.Now().Add(r.heartbeat)
 	return nil
 }
 
