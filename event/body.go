@@ -72,7 +72,7 @@ func readBody(h http.Header, body io.Reader, limit int, what string) ([]byte, er
 		return nil, rejected
 	}
 
-	errTooLarge := overLimit(what, limit)
+	errTooLarge := overLimit(what, limit, encoding)
 	wireLimit := limit
 	if encoding != "" {
 		wireLimit += compressedSlack - 1 // read goes one byte past the limit
@@ -127,7 +127,7 @@ func Decompress(h http.Header, wire []byte, body io.Reader, lim Limits) ([]byte,
 			return plain, err
 		}
 	}
-	return inflate(encoding, wire, limit, overLimit("body", limit), grow, work)
+	return inflate(encoding, wire, limit, overLimit("body", limit, encoding), grow, work)
 }
 
 // statedSize returns the size that the end of a gzip stream states, which may be wrong. The stream's own size is the
@@ -139,8 +139,11 @@ func statedSize(encoding string, wire []byte) int {
 	return max(len(wire), int(binary.LittleEndian.Uint32(wire[len(wire)-4:])))
 }
 
-func overLimit(what string, limit int) func() error {
+func overLimit(what string, limit int, encoding string) func() error {
 	return func() error {
+		if encoding == "" {
+			return tooLarge(limit, "the %s is larger than the limit of %d bytes", what, limit)
+		}
 		return tooLarge(limit, "the %s is larger than the limit of %d bytes after decompression", what, limit)
 	}
 }

@@ -277,3 +277,12 @@ func TestTruncatedChunksAreAConnectionError(t *testing.T) {
 	var e *Error
 	require.False(t, errors.As(err, &e))
 }
+
+func TestOnlyACompressedBodyIsTooLargeAfterDecompression(t *testing.T) {
+	body := strings.Repeat("1\n", 100)
+	for _, length := range []string{"", "200"} {
+		h := header("Content-Type", "application/x-ndjson", "Content-Length", length)
+		_, err := ParseHTTP(h, strings.NewReader(body), Limits{BodyBytes: 100}, testDefaults, counter())
+		require.EqualError(t, err, "the body is larger than the limit of 100 bytes")
+	}
+}

@@ -87,7 +87,8 @@ func (u *Upload) Parse(def Defaults, newID func() string) ([]Event, error) {
 
 	// The body may have been read under defaults that would have split it.
 	if limit, what := u.sizeLimit(def); len(b) > limit {
-		return nil, overLimit(what, limit)()
+		encoding, _ := contentEncoding(u.header) // ReadHTTP has accepted it.
+		return nil, overLimit(what, limit, encoding)()
 	}
 
 	// Parsing a large body needs a CPU slot. Ask for it only now, so that a slow upload doesn't hold one.
