@@ -8,6 +8,9 @@ import (
 // SplitRoot is the pointer for a body that is itself the array. The empty pointer of RFC 6901 would read as "not set".
 const SplitRoot = "/"
 
+// SplitField is the Field of an Error about a body that lacks the array to split.
+const SplitField = "split"
+
 // Split returns the elements of the JSON array at a pointer, byte for byte. They share the memory of body. copied is
 // the size of the attributes that each element will get. The error is an *Error. Split does not limit the size of one
 // element.
@@ -75,7 +78,7 @@ func (s *splitter) split(b []byte) *Error {
 	case s.Err != nil:
 		return s.rejection()
 	case !s.found:
-		return reject(BadEvent, "split", "the body has nothing at %s, where the channel expects an array", s.pointer)
+		return reject(BadEvent, SplitField, "the body has nothing at %s, where the channel expects an array", s.pointer)
 	}
 	return nil
 }
@@ -93,7 +96,7 @@ func (s *splitter) follow(i, depth int, path []string) int {
 		case name != path[0]:
 			return s.skip(at, depth-1)
 		case seen: // either choice would drop events
-			return s.stop(reject(BadEvent, "split", "the key %q on the way to %s is given more than once", name, s.pointer).at(s.Text, at))
+			return s.stop(reject(BadEvent, SplitField, "the key %q on the way to %s is given more than once", name, s.pointer).at(s.Text, at))
 		}
 		seen = true
 		return s.follow(at, depth-1, path[1:])
@@ -118,7 +121,7 @@ func (s *splitter) follow(i, depth int, path []string) int {
 func (s *splitter) collect(i, depth int) int {
 	s.found = true
 	if !s.opens(i, '[') {
-		return s.stop(reject(BadEvent, "split", "the channel expects an array at %s", s.pointer).at(s.Text, i))
+		return s.stop(reject(BadEvent, SplitField, "the channel expects an array at %s", s.pointer).at(s.Text, i))
 	}
 
 	return s.Array(i, depth, func(at int) int {

@@ -88,6 +88,8 @@ func asRejection(err error) error {
 	if !ok {
 		return err
 	}
+
+	p.Field = e.Field
 	if e.Kind == event.TooLarge {
 		p.Type, p.Status = apitype.ProblemPrefix+apitype.KindTooLarge, http.StatusRequestEntityTooLarge
 	}

@@ -121,6 +121,17 @@ func TestSendFailsAfterSkippingInvalidLines(t *testing.T) {
 	require.Contains(t, errs, "skipped 1 invalid event")
 }
 
+func TestADocumentWithoutTheArrayToSplitIsAnInvalidEvent(t *testing.T) {
+	const splitting = `{"name":"c","semantics":"at-least-once","order":"none","split":"/rows"}`
+	f := newFake(t, map[string]string{"GET /v1/channels/c": `{"name":"c","spec":` + splitting + `}`})
+	pages := "{\n \"rows\": [1]\n}\n{\n \"error\": 429\n}\n{\n \"rows\": [2, 3]\n}\n"
+
+	code, out, errs := cli(t, f, pages, "send", "c", "--dry-run", "-o", "json")
+	require.Equal(t, exitFailed, code)
+	require.Contains(t, errs, "standard input:4: 400 bad-event: split: the body has nothing at /rows")
+	require.Contains(t, out, `"would_send": 3`)
+}
+
 func TestChannelTestFindsTheEventsThatSendWouldSend(t *testing.T) {
 	const splitting = `{"name":"c","semantics":"at-least-once","order":"none","split":"/"}`
 	const ce = `{"specversion":"1.0","id":"a","source":"/s","type":"t"}`

@@ -64,7 +64,7 @@ func culprit(p *client.Problem, records []record) (int, bool) {
 	// The ordinal of a body that the channel splits counts its elements.
 	if len(records) == 1 {
 		isLocated := p.Ordinal != nil || p.Byte != nil
-		return 0, isLocated || p.Status == http.StatusRequestEntityTooLarge
+		return 0, isLocated || p.Field == event.SplitField || p.Status == http.StatusRequestEntityTooLarge
 	}
 	if p.Ordinal == nil || *p.Ordinal < 0 || *p.Ordinal >= len(records) {
 		return 0, false
