@@ -78,6 +78,11 @@ func (m moment) after(now time.Time) time.Time {
 	return m.at
 }
 
+// isTomorrow reports whether m is the date after that of now in UTC.
+func (m moment) isTomorrow(now time.Time) bool {
+	return m.isDate && m.at.After(now) && !m.at.AddDate(0, 0, -1).After(now)
+}
+
 // timeValue is a flag for a past time. Before the command runs, resolveTimes checks its text and rewrites it as nodes read it.
 type timeValue string
 
@@ -113,6 +118,12 @@ func (a *app) resolveTimes(cmd *cobra.Command) (err error) {
 		m, invalid := parseMoment(value.String())
 		if invalid != nil {
 			err = usageError{fmt.Errorf("--%s: got %q, %w", flag.Name, value, invalid)}
+			return
+		}
+
+		// Nodes refuse an end in the future, which is usually a typo. Tomorrow's date is the way to include today.
+		if flag.Name == "until" && m.isTomorrow(time.Now()) {
+			*value = "0s"
 			return
 		}
 

@@ -1,9 +1,11 @@
 package main
 
 import (
+	"io"
 	"net/url"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -59,6 +61,28 @@ func TestNoFlagForATimeHasItsOwnParser(t *testing.T) {
 func TestADateAsAnEndSaysThatItsDayIsLeftOut(t *testing.T) {
 	_, _, errs := cli(t, newFake(t, nil), "", "dlq", "discard", "c/e", "--dry-run", "--until", "2025-03-04")
 	require.Contains(t, errs, "--until 2025-03-04 means 2025-03-04T00:00:00Z, so that day itself is left out")
+}
+
+func TestTomorrowAsAnEndSelectsEverythingUpToNow(t *testing.T) {
+	until := func(date string) string {
+		t.Helper()
+		a := &app{stderr: io.Discard}
+		c := &cobra.Command{}
+
+		var value string
+		addTimeFlag(c, &value, "until", "")
+		require.NoError(t, c.Flags().Set("until", date))
+		require.NoError(t, a.resolveTimes(c))
+		return value
+	}
+
+	// The bubble's clock starts on 2000-01-01.
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(10 * time.Hour)
+		require.Equal(t, "2000-01-01T00:00:00Z", until("2000-01-01"))
+		require.Equal(t, "0s", until("2000-01-02"))
+		require.Equal(t, "2000-01-03T00:00:00Z", until("2000-01-03"), "a later day may be a typo, which the node refuses")
+	})
 }
 
 func TestAnAmbiguousTimeIsRefusedBeforeAnyRequest(t *testing.T) {
