@@ -12,6 +12,9 @@ import (
 	"golang.org/x/text/transform"
 )
 
+// ZeroByteAdvice completes an error about a zero byte in decoded text, whose usual cause can't be seen in an editor.
+const ZeroByteAdvice = "if the text is UTF-32, or UTF-16 without a byte order mark, save it as UTF-8"
+
 // Decode removes a byte order mark from the start of saved, and converts the rest to UTF-8 if the mark is that of UTF-16.
 // Half a character of UTF-16 becomes U+FFFD. The result may share its memory with saved.
 func Decode(saved []byte) []byte {

@@ -26,6 +26,13 @@ func TestAnErrorNamesTheSpaceThatYAMLDoesNotTake(t *testing.T) {
 	}
 }
 
+func TestAnErrorSuggestsUTF16WithoutAMark(t *testing.T) {
+	for _, file := range []string{"a\x00:\x00", "\x00a\x00:"} {
+		_, err := Parse([]byte(file))
+		require.ErrorContains(t, err, "UTF-16", "%q", file)
+	}
+}
+
 func TestANoBreakSpaceInATextStays(t *testing.T) {
 	for file, want := range map[string]string{
 		"a: 5\u00A0km # so\u00A0far\n": "5\u00A0km",

@@ -68,6 +68,8 @@ func checkCharacters(text []byte) error {
 			return &Error{Line: line, Column: column, Message: "%TAG is not supported; remove this line"}
 		case r == utf8.RuneError && size == 1:
 			return &Error{Line: line, Column: column, Message: "the text is not UTF-8; save the file with that encoding"}
+		case r == 0:
+			return &Error{Line: line, Column: column, Message: "found the invisible character U+0000; " + usertext.ZeroByteAdvice}
 		case needsEscape(r):
 			message := fmt.Sprintf(`found the invisible character %U; remove it, or write \u%04X in double quotes`, r, r)
 			return &Error{Line: line, Column: column, Message: message}

@@ -213,7 +213,7 @@ func (r *reader) line() (record, error) {
 		r.plainLines = math.MinInt
 		return r.cut(k, at, value.end, value.end), nil
 	}
-	return r.invalidLine(unexpected(line, rest, "the end of the line"))
+	return r.invalidValue(at, unexpected(line, rest, "the end of the line"))
 }
 
 // severalLines reads a value that doesn't end in its first line. cutShort is the error of that line alone.

@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"penstock/client/jsonscan"
+	"penstock/internal/usertext"
 )
 
 // A broken line becomes an invalid record, which a feed may skip. A broken value that spans lines ends the input instead,
@@ -22,17 +23,46 @@ func (r *reader) invalidValue(at int, bad *jsonscan.SyntaxError) (record, error)
 	return r.invalidLine(bad)
 }
 
-// isDocument reports whether the broken value at the given index was meant to span lines. It doesn't wait for more input.
+// isDocument reports whether the broken value at the given index was meant to span lines.
 func (r *reader) isDocument(at int) bool {
-	first, rest, _ := bytes.Cut(r.buf[at:], []byte{'\n'})
-	first = bytes.TrimSpace(first)
-	if len(first) == 0 || !opens(first[0]) || len(rest) == 0 {
+	first, _ := r.lineFrom(at)
+	if !isLeftOpen(first) {
 		return false
 	}
 
 	isList := first[0] == '[' && (len(first) == 1 || first[len(first)-1] == ',')
-	isContinued := rest[0] == ' ' || rest[0] == '\t' || rest[0] == '"'
-	return isList || (isContinued && !closes(first[len(first)-1]))
+	return isList || r.continuesBelow(at)
+}
+
+// isLeftOpen reports whether a trimmed line seems to begin an object or an array that it doesn't end. The line is not valid
+// JSON, so brackets in its strings count too.
+func isLeftOpen(line []byte) bool {
+	var depth int
+	for _, c := range line {
+		switch {
+		case opens(c):
+			depth++
+		case closes(c):
+			depth--
+		}
+	}
+	return depth > 0 && (opens(line[0]) || opens(line[len(line)-1]))
+}
+
+// continuesBelow reports whether the next line with content looks like the inside of a document rather than an event of its own.
+// It waits for that line, so that the result doesn't depend on the speed of a pipe.
+func (r *reader) continuesBelow(at int) bool {
+	_, end := r.lineFrom(at)
+	start := r.skipSpace(end, false)
+	next, _ := r.lineFrom(start)
+	if len(next) == 0 {
+		return false
+	}
+
+	first, last := next[0], next[len(next)-1]
+	isIndented := r.buf[start-1] != '\n'
+	isKeyOrComment := first == '"' || first == '/'
+	return isIndented || isKeyOrComment || first == ',' || closes(first) || last == ',' || opens(last)
 }
 
 // brokenArray handles an error in an array of CloudEvents. at is the index of the element, or of what stands in its place.
@@ -40,7 +70,7 @@ func (r *reader) brokenArray(at int, bad *jsonscan.SyntaxError) (record, error) 
 	// Where a line breaks off after an element, the next line stands in the place of the comma.
 	lacksComma := len(bytes.TrimSpace(r.buf[:at])) == 0
 	isOneLine := r.newlines+1 == r.arrayLine && (lacksComma || r.lineOf(at) == r.arrayLine)
-	if !isOneLine || r.isDocument(at) {
+	if !isOneLine || r.isDocument(at) || (!lacksComma && r.continuesBelow(at)) {
 		return record{}, r.syntaxError(bad)
 	}
 
@@ -82,7 +112,11 @@ func (r *reader) tooLongError() *LineError {
 
 func (r *reader) syntaxError(bad *jsonscan.SyntaxError) *LineError {
 	newlines, column := r.placeOf(bad.At)
-	return &LineError{Name: r.name, Line: newlines + 1, Err: fmt.Errorf("invalid JSON at column %d: %s", column+1, bad.Reason)}
+	err := fmt.Errorf("invalid JSON at column %d: %s", column+1, bad.Reason)
+	if bad.At < len(r.buf) && r.buf[bad.At] == 0 {
+		err = fmt.Errorf("%w; %s", err, usertext.ZeroByteAdvice)
+	}
+	return &LineError{Name: r.name, Line: newlines + 1, Err: err}
 }
 
 func unexpected(text []byte, at int, want string) *jsonscan.SyntaxError {

@@ -7,9 +7,12 @@ import (
 	"hash/crc32"
 	"io"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/text/encoding/unicode"
 
@@ -57,6 +60,27 @@ func TestSavedFilesGiveTheSameEvents(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAMemberOfALiveGzipStreamDoesNotWaitForTheNext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		from, to := io.Pipe()
+		defer to.Close()
+
+		var read atomic.Int64
+		go func() {
+			for range (Input{Name: "-", From: from}).Requests() {
+				read.Add(1)
+			}
+		}()
+
+		for members := range int64(3) {
+			_, err := io.WriteString(to, gzipped("{\"a\":1}\n"))
+			require.NoError(t, err)
+			synctest.Wait()
+			require.Equal(t, members+1, read.Load())
+		}
+	})
 }
 
 func TestAnOffsetOfTheLastReleaseResumesHoweverTheFileIsSaved(t *testing.T) {
@@ -172,10 +196,13 @@ func TestAnErrorNamesItsCauseAndLine(t *testing.T) {
 		{"a.jsonl", "1\n\"caf\xe9\"\n", "a.jsonl:2: invalid JSON at column 5: byte 0xE9 is not valid UTF-8"},
 		{"a.jsonl", "{}\n{\"a\":\n{}\n{}\n", "a.jsonl:2: invalid JSON at column 6"},
 		{"a.json", "\n{\n  \"a\": 1,\n}\n", "a.json:4: invalid JSON at column 1"},
+		{"a.json", "{\"a\":\n}\n", "a.json:2: invalid JSON at column 1"},
+		{"a.jsonl", utf16(unicode.LittleEndian)("{}\n")[2:], "UTF-16"},
+		{"a.jsonl", "{}\n" + utf16(unicode.BigEndian)("{}\n")[2:], "UTF-16"},
 		{"a.log", "2027 started\n", "a.log:1: invalid JSON at column 6"},
 	} {
 		c := &cluster{}
-		require.ErrorContains(t, New(Config{}, c).File(ctx, file(t, test.name, test.text)), test.want)
+		assert.ErrorContains(t, New(Config{}, c).File(ctx, file(t, test.name, test.text)), test.want)
 		require.Empty(t, c.accepted, test.text)
 	}
 }

@@ -3,12 +3,15 @@ package feed
 import (
 	"context"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"penstock/client"
@@ -79,11 +82,33 @@ func TestSkippingNeverSendsPiecesOfABrokenDocument(t *testing.T) {
 		"{\n  \"a\": oops,\n  \"b\": [\n    1\n  ]\n}\n",
 		"{ // comment\n  \"b\": [\n    1\n  ]\n}\n",
 		"[\n{\"a\": oops},\n{\"a\": 1}\n]\n",
+		"{\"items\":[\n{\"a\":1},\n{\"a\":2,},\n{\"a\":3}\n]}\n",
+		"{\"items\":[\n{\"a\":1},\n{\"a\":2}\n",
+		"{\"items\":[\n{\n\"a\":[\n1\n],\n}]}\n",
+		"{\r\n\r\n  \"a\": [\r\n  2\r\n ],\r\n}\r\n",
+		"{\n// comment\n  \"a\": [\n  2\n ]\n}\n",
+		"[{\"a\":1}\n,{\"a\":[\n2\n],}\n]\n",
+		"var rows = [\n  {\"a\":1},\n  {\"a\":3}\n];\n",
+		"[{\"specversion\":\"1.0\", oops},\n {\"a\":1}\n]\n",
+		"\"rows\": [\n  {\"a\":3}\n]\n",
 	} {
-		c := &cluster{}
-		require.ErrorContains(t, New(Config{Skip: func(*LineError) {}}, c).Stream(ctx, "-", strings.NewReader(text)), "invalid JSON")
-		require.Empty(t, c.accepted)
+		// A slow pipe has not yet delivered the second line when the first turns out to be broken.
+		for _, from := range []io.Reader{strings.NewReader(text), iotest.OneByteReader(strings.NewReader(text))} {
+			c := &cluster{}
+			assert.ErrorContains(t, New(Config{Skip: func(*LineError) {}}, c).Stream(ctx, "-", from), "invalid JSON", text)
+			assert.Empty(t, c.accepted, text)
+		}
 	}
+}
+
+func TestSkippingGoesPastTheOtherLinesOfALog(t *testing.T) {
+	text := "[ERROR] failed\n\tat main.go:7\n1\n{},\n{},\n2\n{\"a\":[\n\n3\n4\n"
+
+	var lines []uint64
+	c := &cluster{}
+	require.NoError(t, New(Config{Skip: func(e *LineError) { lines = append(lines, e.Line) }}, c).File(ctx, file(t, "a.log", text)))
+	require.Equal(t, []string{"1", "2", "3", "4"}, c.accepted)
+	require.Equal(t, []uint64{1, 2, 4, 5, 7}, lines)
 }
 
 func TestSkippingGoesPastABrokenBatchAndAnOverlongLine(t *testing.T) {

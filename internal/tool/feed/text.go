@@ -30,21 +30,39 @@ func Text(saved io.Reader) (io.Reader, error) {
 	if string(start) != gzipMagic {
 		return usertext.NewReader(buffered), nil
 	}
-
-	unpacked, err := gzip.NewReader(buffered)
-	if err != nil {
-		return nil, fmt.Errorf("unpack gzip: %w", err)
-	}
-	return usertext.NewReader(gzipReader{unpacked}), nil
+	return usertext.NewReader(&gzipReader{packed: buffered}), nil
 }
 
-// gzipReader names the format in errors, which would otherwise only say "unexpected EOF".
-type gzipReader struct{ from io.Reader }
+// gzipReader unpacks the members of a gzip stream. The library can join them too, but it then holds back the end of each member
+// until the next one begins, which in a live stream may take hours.
+type gzipReader struct {
+	packed   *bufio.Reader // buffered, so that member reads nothing beyond its end
+	member   gzip.Reader
+	inMember bool
+}
 
-func (r gzipReader) Read(p []byte) (int, error) {
-	n, err := r.from.Read(p)
+// Read names the format in errors, which would otherwise only say "unexpected EOF".
+func (r *gzipReader) Read(p []byte) (int, error) {
+	n, err := r.unpack(p)
 	if err != nil && err != io.EOF {
 		err = fmt.Errorf("unpack gzip: %w", err)
+	}
+	return n, err
+}
+
+func (r *gzipReader) unpack(p []byte) (int, error) {
+	if !r.inMember {
+		if err := r.member.Reset(r.packed); err != nil {
+			return 0, err
+		}
+		r.member.Multistream(false)
+		r.inMember = true
+	}
+
+	n, err := r.member.Read(p)
+	if err == io.EOF {
+		r.inMember = false
+		return n, nil
 	}
 	return n, err
 }

@@ -136,6 +136,15 @@ func (w *window) lineEnd() (int, error) {
 	return len(w.buf), w.stopped()
 }
 
+// lineFrom returns the text from index i to the end of its line, without surrounding white space, and the index of that end.
+func (w *window) lineFrom(i int) (text []byte, end int) {
+	end = i
+	for w.has(end) && w.buf[end] != '\n' {
+		end++
+	}
+	return bytes.TrimSpace(w.buf[i:end]), end
+}
+
 // takeLine moves the window past the current line, however long it is.
 func (w *window) takeLine() error {
 	for {
