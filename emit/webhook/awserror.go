@@ -62,31 +62,43 @@ func awsErrorCode(response expr.Response) string {
 	return code[strings.LastIndex(code, "#")+1:]
 }
 
-// jsonErrorType returns the top-level member __type, or "".
+// jsonErrorType returns the top-level member __type or else code, which services spell in either case, or "".
 func jsonErrorType(body []byte) string {
 	decoder := jsontext.NewDecoder(bytes.NewReader(body), jsontext.AllowInvalidUTF8(true))
 	if start, err := decoder.ReadToken(); err != nil || start.Kind() != '{' {
 		return ""
 	}
 
+	var code string
 	for decoder.PeekKind() == '"' {
-		name, err := decoder.ReadToken()
-		if err != nil {
-			return ""
-		}
-		if name.String() == "__type" {
-			break
-		}
-		if decoder.SkipValue() != nil {
-			return ""
+		name, value, err := readTextMember(decoder)
+		switch {
+		case err != nil:
+			return code
+		case name == "__type" && value != "":
+			return value
+		case strings.EqualFold(name, "code"):
+			code = value
 		}
 	}
+	return code
+}
 
-	value, err := decoder.ReadToken()
-	if err != nil || value.Kind() != '"' {
-		return ""
+// readTextMember reads the next member of an object. The value is empty unless it is a string.
+func readTextMember(decoder *jsontext.Decoder) (name, value string, err error) {
+	token, err := decoder.ReadToken()
+	if err != nil {
+		return "", "", err
 	}
-	return value.String()
+	name = token.String()
+
+	if decoder.PeekKind() != '"' {
+		return name, "", decoder.SkipValue()
+	}
+	if token, err = decoder.ReadToken(); err != nil {
+		return "", "", err
+	}
+	return name, token.String(), nil
 }
 
 // xmlErrorCode returns the code of an error in the form of S3, of the query protocol or of EC2, or "".
