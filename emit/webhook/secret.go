@@ -25,7 +25,7 @@ type target struct {
 	spec       *spec.Webhook
 	url        string
 	keys       [][]byte
-	headers    map[string]string
+	headers    map[string]string // by canonical name
 	window     []string
 	batches    bool
 	fields     []field
@@ -115,13 +115,15 @@ func (s *Sink) resolve(ctx context.Context) (t target, err error) {
 	}
 
 	t.headers = make(map[string]string, len(s.spec.Headers))
-	for name, text := range s.spec.Headers {
-		if t.headers[name], err = secret.Replace(text, read); err != nil {
+	for _, name := range s.headerNames {
+		value, err := secret.Replace(s.spec.Headers[name], read)
+		if err != nil {
 			return t, err
 		}
-		if !validHeaderValue(t.headers[name]) {
+		if !validHeaderValue(value) {
 			return t, fmt.Errorf("header %s of the webhook: its secret contains a line break or another control character", name)
 		}
+		t.headers[http.CanonicalHeaderKey(name)] = value
 	}
 
 	if t.fields, err = resolveFields(s.spec.Fields, read); err != nil {

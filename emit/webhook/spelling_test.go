@@ -76,6 +76,19 @@ func TestHeadersKeepTheSpellingOfTheSpecAndOfStandardWebhooks(t *testing.T) {
 	})
 }
 
+func TestTwoSpellingsOfOneHeaderAlwaysGiveTheSameRequest(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		for range 50 { // the order of a map differs from one loop to the next
+			head := headOf(t, sinktest.Batch("c", "1"), func(c *Config) {
+				c.Webhook.Headers = map[string]string{"X-REGION": "us", "X-Region": "ap", "x-region": "eu"}
+			})
+
+			requireSpelled(t, head, "x-region")
+			require.Contains(t, head, "\nx-region: eu")
+		}
+	})
+}
+
 func TestTheHeadersOfASchemeAndRestoredOnesKeepTheirSpelling(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		b := sinktest.Batch("c", "1")

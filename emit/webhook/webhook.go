@@ -43,9 +43,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/url"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -99,6 +101,8 @@ type Sink struct {
 	pool    *pool
 	window  []string // the value of HeaderRetryWindow, shared by all requests
 
+	// headerNames are those of webhook.headers, sorted. Of two spellings of one name, the later one counts, as in spellings.
+	headerNames    []string
 	spellings      spellings
 	inboundHeaders func() []string // may be nil
 
@@ -129,6 +133,7 @@ func New(cfg Config) (*Sink, error) {
 		takeTurn:     cfg.TakeTurn,
 		quoteSuccess: cfg.QuoteSuccess,
 
+		headerNames:    slices.Sorted(maps.Keys(cfg.Webhook.Headers)),
 		spellings:      spellingsOf(&cfg.Webhook),
 		inboundHeaders: cfg.InboundHeaders,
 	}
