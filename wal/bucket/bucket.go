@@ -29,9 +29,13 @@ const (
 	minBackoff, maxBackoff = 20 * time.Millisecond, 500 * time.Millisecond
 )
 
-// ListTimeout is the time limit for one page of a listing. In a versioned bucket, a listing passes over every delete marker,
-// which can take minutes. No commit waits for it.
-const ListTimeout = 5 * time.Minute
+// NextListTimeout returns the time limit for a page of a listing after the last attempt has run out of time. In a versioned
+// bucket, a listing passes over every delete marker, which can take minutes. The limit still starts low, so that one hung
+// connection doesn't cost that long.
+func NextListTimeout(last time.Duration) time.Duration {
+	const growth, longest = 4, 5 * time.Minute
+	return min(growth*last, longest)
+}
 
 // Bucket sends requests to a Store, and retries each one until it has a definite response or its context ends.
 // It is safe for concurrent use.
@@ -113,10 +117,7 @@ func (a attempt) within(ctx context.Context, timeout time.Duration) (int, error)
 func (b *Bucket) retry(ctx context.Context, method, key string, size int, try attempt) error {
 	perSecond := uploadRate
 	pause := minBackoff
-	timeout, later := firstTimeout, laterTimeout
-	if method == methodList {
-		timeout, later = ListTimeout, ListTimeout
-	}
+	timeout := firstTimeout
 
 	for ctx.Err() == nil {
 		began := time.Now()
@@ -141,7 +142,10 @@ func (b *Bucket) retry(ctx context.Context, method, key string, size int, try at
 		}
 
 		pause = min(2*pause, maxBackoff)
-		timeout = later
+		if method == methodList && errors.Is(err, errStalled) {
+			timeout = NextListTimeout(timeout)
+		}
+		timeout = max(timeout, laterTimeout)
 	}
 
 	return context.Cause(ctx)

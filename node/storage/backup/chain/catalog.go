@@ -219,7 +219,7 @@ func List(ctx context.Context, store bucket.Store, idPrefix string) ([]*Catalog,
 	for {
 		var objects []bucket.Listed
 		var next string
-		err := requestUpTo(ctx, attempts, bucket.ListTimeout, func(ctx context.Context) (err error) {
+		err := requestUpTo(ctx, attempts, timeoutsForListing(), func(ctx context.Context) (err error) {
 			objects, next, err = store.List(ctx, idPrefix, page)
 			return err
 		})

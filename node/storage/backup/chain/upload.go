@@ -38,13 +38,24 @@ func request(ctx context.Context, size int64, attempt func(context.Context) erro
 	return requestUpTo(ctx, attempts, timeoutFor(size), attempt)
 }
 
-func timeoutFor(size int64) time.Duration {
-	return requestTimeout + time.Duration(size/slowestRate)*time.Second
+// timeouts returns the time limit of each further attempt.
+type timeouts func() time.Duration
+
+func timeoutFor(size int64) timeouts {
+	return func() time.Duration { return requestTimeout + time.Duration(size/slowestRate)*time.Second }
 }
 
-func requestUpTo(ctx context.Context, maxAttempts int, timeout time.Duration, attempt func(context.Context) error) error {
+func timeoutsForListing() timeouts {
+	next := requestTimeout
+	return func() (timeout time.Duration) {
+		timeout, next = next, bucket.NextListTimeout(next)
+		return timeout
+	}
+}
+
+func requestUpTo(ctx context.Context, maxAttempts int, timeout timeouts, attempt func(context.Context) error) error {
 	for n := 1; ; n++ {
-		limited, cancel := context.WithTimeout(ctx, timeout)
+		limited, cancel := context.WithTimeout(ctx, timeout())
 		err := attempt(limited)
 		cancel()
 
