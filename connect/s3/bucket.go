@@ -18,6 +18,7 @@ import (
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	sdk "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go/middleware"
+	smithyhttp "github.com/aws/smithy-go/transport/http"
 
 	"penstock/connect/internal/awsconfig"
 )
@@ -52,7 +53,7 @@ func newBucket(ctx context.Context, s settings) (bucket, error) {
 		// The newer checksums need the encoding aws-chunked, which many stores reject or store as it is.
 		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
 		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
-		o.APIOptions = append(o.APIOptions, leaveAcceptEncodingUnsigned)
+		o.APIOptions = append(o.APIOptions, leaveAcceptEncodingUnsigned, dropOperationName)
 	})
 	return bucket{client, s.Bucket, s.Prefix}, nil
 }
@@ -70,6 +71,20 @@ func leaveAcceptEncodingUnsigned(stack *middleware.Stack) error {
 		return err
 	}
 	return stack.Finalize.Add(setHeader, middleware.After)
+}
+
+// dropOperationName removes the SDK's query parameter x-id, which only repeats the name of the operation, because Google Cloud
+// Storage rejects it.
+func dropOperationName(stack *middleware.Stack) error {
+	drop := func(ctx context.Context, in middleware.BuildInput, next middleware.BuildHandler) (middleware.BuildOutput, middleware.Metadata, error) {
+		if r, ok := in.Request.(*smithyhttp.Request); ok {
+			query := r.URL.Query()
+			query.Del("x-id")
+			r.URL.RawQuery = query.Encode()
+		}
+		return next.HandleBuild(ctx, in)
+	}
+	return stack.Build.Add(middleware.BuildMiddlewareFunc("DropOperationName", drop), middleware.After)
 }
 
 // isDirectory reports whether b is a directory bucket, as in S3 Express One Zone, or an access point of one. Amazon reserves

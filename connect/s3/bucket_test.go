@@ -53,9 +53,10 @@ func TestThrottlingIsTransientAndOnlyRejectedCredentialsAreAuth(t *testing.T) {
 	}
 }
 
-func TestNoRequestSignsAcceptEncoding(t *testing.T) {
+func TestNoRequestHasWhatGoogleChangesOrRejects(t *testing.T) {
 	b := bucketAt(t, "lake", func(_ http.ResponseWriter, r *http.Request) {
 		assert.NotContains(t, r.Header.Get("Authorization"), "accept-encoding", r.Method)
+		assert.NotContains(t, r.URL.Query(), "x-id", r.Method)
 		assert.Equal(t, "identity", r.Header.Get("Accept-Encoding"), "a compressed object must be read as it is stored")
 	})
 
