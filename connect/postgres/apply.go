@@ -21,7 +21,7 @@ type applier struct {
 	// targets maps each source table to the quoted, schema-qualified name of its target. It also keeps a producer from
 	// writing to any other table.
 	targets map[string]string
-	guard   gapGuard
+	marks   *marks
 }
 
 // newApplier finds the targets. It looks for a name without a schema in the schemas of path.
@@ -67,7 +67,6 @@ func (a applier) start(opening *pgx.Batch, deliveries []*plugin.Delivery) writeF
 	changes := map[uint64]change{}
 	decodeErrs := map[uint64]error{}
 	used := map[string]bool{}
-	unmarked := map[string]*[]string{} // the targets that have yet to be seen empty, by gap
 	for _, d := range deliveries {
 		c, err := decodeChange(d.Event)
 		changes[d.Seq], decodeErrs[d.Seq] = c, err
@@ -75,10 +74,8 @@ func (a applier) start(opening *pgx.Batch, deliveries []*plugin.Delivery) writeF
 		if name, ok := a.targets[c.Table]; ok {
 			used[name] = true
 		}
-		if c.gap != "" && unmarked[c.gap] == nil {
-			unmarked[c.gap] = a.guard.unmarked(opening, c.gap)
-		}
 	}
+	guards := a.queueGuards(opening, changes)
 
 	var targets map[string]*target
 	if names := slices.Sorted(maps.Keys(used)); len(names) > 0 {
@@ -103,27 +100,24 @@ func (a applier) start(opening *pgx.Batch, deliveries []*plugin.Delivery) writeF
 			}
 		}
 
-		return a.run(ctx, conn, statements, unmarked)
+		return runGuarded(ctx, conn, statements, guards)
 	}
 }
 
-// run executes the statements. Before the first one after each gap, it makes sure that the unmarked targets are empty.
-func (a applier) run(ctx context.Context, conn *pgconn.PgConn, statements []*statement, unmarked map[string]*[]string) error {
+// runGuarded executes the statements, and has each pass its guards once those before it have run.
+func runGuarded(ctx context.Context, conn *pgconn.PgConn, statements []*statement, guards guards) error {
 	done := 0
 	for i, s := range statements {
-		names := unmarked[s.gap]
-		if names == nil || len(*names) == 0 {
-			continue
-		}
-		delete(unmarked, s.gap)
+		for _, g := range guards.before(s.change) {
+			if err := runStatements(ctx, conn, statements[done:i]); err != nil {
+				return err
+			}
+			done = i
 
-		if err := runStatements(ctx, conn, statements[done:i]); err != nil {
-			return err
+			if err := g.pass(ctx, conn); err != nil {
+				return err
+			}
 		}
-		if err := a.guard.pass(ctx, conn, s.gap, *names); err != nil {
-			return err
-		}
-		done = i
 	}
 	return runStatements(ctx, conn, statements[done:])
 }

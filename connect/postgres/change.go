@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 
 	"penstock/plugin"
@@ -30,6 +31,9 @@ const earlyExtension = "beforesnapshot"
 // gapExtension is on every change after a skipped gap. It has the time of the last skip, in Unix milliseconds.
 const gapExtension = "aftergap"
 
+// oidExtension has the OID of the change's table, which tells it from an earlier table with the same name.
+const oidExtension = "tableoid"
+
 // snapshotType is the type of an event with an existing row.
 const snapshotType = "postgres.snapshot"
 
@@ -50,6 +54,10 @@ type change struct {
 	early bool
 	// gap comes from gapExtension.
 	gap string
+	// oid comes from oidExtension. Changes that 0.3.0 has read lack it.
+	oid string
+	// source is the event's.
+	source string
 	// existing is set for a row of a snapshot.
 	existing bool
 }
@@ -91,6 +99,12 @@ func decodeChange(e *plugin.Event) (c change, err error) {
 	if c.gap = e.Extension(gapExtension); strings.Trim(c.gap, "0123456789") != "" {
 		return change{}, fmt.Errorf("the attribute %s is not a number", gapExtension)
 	}
+	if c.oid = e.Extension(oidExtension); c.oid != "" {
+		if _, err := strconv.ParseUint(c.oid, 10, 32); err != nil {
+			return change{}, fmt.Errorf("the attribute %s is not an OID", oidExtension)
+		}
+	}
+	c.source = e.Source
 	c.early = e.Extension(earlyExtension) != ""
 	return c, nil
 }

@@ -21,6 +21,7 @@ type relation struct {
 	text    *charset
 
 	subject    string // an attribute of each event
+	oid        string // likewise
 	keyColumns string // key as an attribute
 
 	// The remaining fields are for REPLICA IDENTITY FULL, where the stream does not identify a key.
@@ -54,6 +55,7 @@ var plainTypes = map[string]uint32{
 func newRelation(ctx context.Context, text *charset, m *pglogrepl.RelationMessage) (r *relation, err error) {
 	r = &relation{
 		name:    m.Namespace + "." + m.RelationName,
+		oid:     fmt.Sprint(m.RelationID),
 		columns: m.Columns,
 		text:    text,
 		full:    m.ReplicaIdentity == identityFull,
@@ -90,9 +92,13 @@ func (r *relation) record(ctx context.Context, op string, commit pglogrepl.LSN, 
 	}
 
 	record := &plugin.Record{Event: &plugin.Event{
-		Type:            "postgres." + op,
-		Subject:         r.subject,
-		Extensions:      []*plugin.Extension{{Name: "partitionkey", Value: orderKey}, {Name: keyExtension, Value: keyColumns}},
+		Type:    "postgres." + op,
+		Subject: r.subject,
+		Extensions: []*plugin.Extension{
+			{Name: "partitionkey", Value: orderKey},
+			{Name: keyExtension, Value: keyColumns},
+			{Name: oidExtension, Value: r.oid},
+		},
 		DataContentType: "application/json",
 		DataKind:        plugin.DataJSON,
 		Data:            data,

@@ -122,7 +122,7 @@ func (s *sink) open(ctx context.Context, tx pgx.Tx, c sinkConfig, in *plugin.Ins
 	if err != nil {
 		return err
 	}
-	a.guard = gapGuard{marksTable: s.marks.table, targets: slices.Compact(a.names())}
+	a.marks = s.marks
 	s.writer = a
 
 	targets, err := a.describe(ctx, tx)

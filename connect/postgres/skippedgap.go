@@ -18,36 +18,36 @@ import (
 //	emitter  the nil UUID, because a restored cluster or a renamed emitter continues the same copy
 //	job      "gap TIME TARGET", or "gap TIME" if an operator vouches for all targets
 //	seq      0
+//
+// The emitter also keeps a mark "gap TIME" of its own, so that a target that is renamed later doesn't bring the gap back.
 
-const nobody = `'00000000-0000-0000-0000-000000000000'`
+const nobody = `00000000-0000-0000-0000-000000000000`
 
-// gapGuard keeps the changes after a skipped gap out of targets that have rows from before it.
+// gapGuard keeps the changes after one skipped gap out of targets that have rows from before it.
 type gapGuard struct {
-	marksTable string   // quoted, with its schema
-	targets    []string // likewise
+	marks   *marks
+	job     string
+	targets []string // quoted, with their schema
+	done    bool
 }
 
-// unmarked queues the query for the targets that have not been empty since the gap. It fills the list when the batch runs.
-func (g gapGuard) unmarked(opening *pgx.Batch, gap string) *[]string {
-	names := new([]string)
-	opening.Queue(`SELECT name FROM unnest($2::text[]) AS name WHERE NOT EXISTS (SELECT FROM `+g.marksTable+` WHERE emitter = `+nobody+`
-		AND job IN (convert_to('gap ' || $1, 'UTF8'), convert_to('gap ' || $1 || ' ' || name, 'UTF8')))`, gap, g.targets).
-		Query(func(rows pgx.Rows) (err error) {
-			*names, err = pgx.CollectRows(rows, pgx.RowTo[string])
-			return err
-		})
-	return names
+// newGapGuard queues the query that finds out whether the copy has passed the gap already.
+func newGapGuard(opening *pgx.Batch, m *marks, gap string, targets []string) *gapGuard {
+	g := &gapGuard{marks: m, job: "gap " + gap, targets: targets}
+	opening.Queue(`SELECT EXISTS (SELECT FROM `+m.table+` WHERE emitter IN ($1::uuid, $2::uuid) AND job = $3::bytea)`, m.emitter, nobody, []byte(g.job)).
+		QueryRow(func(row pgx.Row) error { return row.Scan(&g.done) })
+	return g
 }
 
-// pass marks the targets for the gap. It returns a rejection if any of them has rows.
-func (g gapGuard) pass(ctx context.Context, conn *pgconn.PgConn, gap string, targets []string) error {
+func (g *gapGuard) passed() bool { return g.done }
+
+// pass marks the targets for the gap. It returns a rejection if one that had no mark has rows.
+func (g *gapGuard) pass(ctx context.Context, conn *pgconn.PgConn) error {
 	var batch pgconn.Batch
-	for _, name := range targets {
-		// The condition covers partitions, but not the tables that inherit from the target.
-		batch.ExecParams(`WITH mark AS (INSERT INTO `+g.marksTable+` VALUES (`+nobody+`, convert_to($1, 'UTF8'), 0) ON CONFLICT DO NOTHING)
-			SELECT FROM `+name+` WHERE tableoid = $2::regclass OR EXISTS (SELECT FROM pg_partition_tree($2::regclass)) LIMIT 1`,
-			[][]byte{[]byte("gap " + gap + " " + name), []byte(name)}, nil, nil, nil)
+	for _, name := range g.targets {
+		batch.ExecParams(selectRowIfUnmarked(g.marks, name), textArgs(nobody, g.job+" "+name, "0", name), nil, nil, nil)
 	}
+	batch.ExecParams(insertMark(g.marks), textArgs(g.marks.emitter, g.job, "0"), nil, nil, nil)
 
 	results, err := conn.ExecBatch(ctx, &batch).ReadAll()
 	if err != nil {
@@ -55,17 +55,18 @@ func (g gapGuard) pass(ctx context.Context, conn *pgconn.PgConn, gap string, tar
 	}
 
 	var filled []string
-	for i, name := range targets {
+	for i, name := range g.targets {
 		if len(results[i].Rows) > 0 {
 			filled = append(filled, name)
 		}
 	}
 	if len(filled) == 0 {
+		g.done = true
 		return nil
 	}
 
 	// The tables come last, because the node cuts off a long message.
 	return rejection{fmt.Errorf("the source has skipped a gap, so the copy may have rows that were deleted: if the source has snapshot: true, "+
-		"empty the targets; or, to keep them as they are, run INSERT INTO %s VALUES (%s, 'gap %s', 0); then replay this change; "+
-		"these targets have rows: %s", g.marksTable, nobody, gap, strings.Join(filled, ", ")), plugin.ClassPermanent}
+		"empty the targets; or, to keep them as they are, run %s; then replay this change; "+
+		"these targets have rows: %s", vouch(g.marks, nobody, g.job, "0"), strings.Join(filled, ", ")), plugin.ClassPermanent}
 }

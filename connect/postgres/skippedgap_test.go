@@ -4,6 +4,7 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"penstock/connect/internal/pgtest"
@@ -75,4 +76,49 @@ func TestACopyKeepsNoDeletedRowsAfterASkippedGap(t *testing.T) {
 		require.Equal(t, "delivered", suite.Deliver(t, sink, h.since(5)))
 		require.Equal(t, "2 4 5", db.SQL(copied))
 	})
+}
+
+// copyAfterGap returns a source that has skipped a gap, and has then read the rows 1 and 2 of the table t.
+func copyAfterGap(t *testing.T) (*pgtest.Server, *host) {
+	systems.Only(t)
+	t.Parallel()
+	db := pgtest.New(t)
+	db.SQL(`CREATE TABLE t (n int PRIMARY KEY); CREATE TABLE copy (n int PRIMARY KEY); CREATE PUBLICATION p FOR TABLE t`)
+
+	h := newHost(t, db, withSnapshot("p"))
+	h.finishSnapshot()
+	h.loseChanges(db, "p_snapshot", `INSERT INTO t VALUES (1), (2)`)
+	h.finishSnapshot()
+	return db, h
+}
+
+func TestRenamingATargetDoesNotBringBackAnOldGap(t *testing.T) {
+	db, h := copyAfterGap(t)
+	sink := openSink(t, db, 1, suite.Map{"apply": suite.Map{"public.t": "copy"}})
+	require.Equal(t, "delivered delivered", suite.Deliver(t, sink, h.since(0)))
+
+	db.SQL(`ALTER TABLE copy RENAME TO renamed; INSERT INTO t VALUES (3)`)
+	h.take(3)
+
+	sink = openSink(t, db, 2, suite.Map{"apply": suite.Map{"public.t": "renamed"}})
+	require.Equal(t, "delivered", suite.Deliver(t, sink, h.since(2)))
+}
+
+// With order: key, several attempts find the gap unmarked, and all but one then see rows that are from after it.
+func TestParallelAttemptsPassAGapTogether(t *testing.T) {
+	db, h := copyAfterGap(t)
+	sink := openSink(t, db, 1, suite.Map{"apply": suite.Map{"public.t": "copy"}}).(*sink)
+	both := h.since(0)
+
+	conn, err := sink.pool.Acquire(t.Context())
+	require.NoError(t, err)
+	defer conn.Release()
+
+	var opening pgx.Batch
+	queueBegin(&opening)
+	write := sink.start(&opening, both.Deliveries[1:])
+	require.NoError(t, conn.SendBatch(t.Context(), &opening).Close())
+
+	require.Equal(t, "delivered", suite.Deliver(t, sink, &plugin.SinkBatch{Ordered: true, Deliveries: both.Deliveries[:1]}))
+	require.NoError(t, write(t.Context(), conn.Conn().PgConn(), both.Deliveries[1:]))
 }

@@ -29,7 +29,7 @@ func (h *host) snapshotEnded() bool { return strings.Contains(string(h.checkpoin
 // contents returns all of each event that does not depend on the way it came, in a fixed order.
 func (h *host) contents() (all []string) {
 	for _, e := range h.events {
-		all = append(all, fmt.Sprintf("%s %s %s %s", e.Subject, e.Extension("partitionkey"), e.Extension(keyExtension), e.Data))
+		all = append(all, fmt.Sprintf("%s %s %s %s %s", e.Subject, e.Extension(oidExtension), e.Extension("partitionkey"), e.Extension(keyExtension), e.Data))
 	}
 	slices.Sort(all)
 	return all

@@ -113,7 +113,8 @@ func (h nameHolder) replaces(earlier namedTable, entries []uint32) bool {
 		return earlier.Published
 	}
 
-	// A table that was created in a published schema or parent has been in the stream since its first row.
+	// A table that was created in a published schema or parent has been in the stream since its first row. Only a copy
+	// misses the deletes for the earlier one, and recreationGuard stops that.
 	return !h.NeverRenamed || slices.Contains(entries, h.OID)
 }
 
