@@ -38,6 +38,9 @@ type checkpoint struct {
 	Suffix   string `json:"suffix,omitempty"`
 	// Skipped is the value of gapExtension. It is empty if the last skip was made by 0.3.0, so that running copies go on.
 	Skipped string `json:"skipped,omitempty"`
+	// GapAhead means that the skipped changes aren't behind the stream, but anywhere up to Accepted, as when a table has left the
+	// publication for a while. Only the changes from Accepted on are then known to be after the gap.
+	GapAhead bool `json:"gap_ahead,omitempty"`
 
 	// Snapshot is nil unless the setting is on.
 	Snapshot *progress `json:"snapshot,omitempty"`

@@ -121,6 +121,9 @@ func (r *replication) resume(ctx context.Context) error {
 		return err
 	}
 
+	// Once the stream has passed a gap, the next skip must not inherit it.
+	at.GapAhead = at.GapAhead && at.LSN < at.Accepted
+
 	for _, check := range []func() error{
 		func() error { return r.compareServer(server) },
 		func() error { return r.comparePublication(ctx) },

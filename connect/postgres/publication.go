@@ -82,8 +82,11 @@ func (r *replication) comparePublication(ctx context.Context) error {
 	for _, m := range all {
 		previous, known := at.Members[m.Object]
 		hasNewMember = hasNewMember || !known
-		if known && previous != m.Entry && !r.skip {
-			return r.gap("publication %s: %s was removed and added again, or has a new definition: changes may be missing", name, m.Name)
+		if known && previous != m.Entry {
+			if !r.skip {
+				return gapError("publication %s: %s was removed and added again, or has a new definition: changes may be missing", name, m.Name)
+			}
+			at.GapAhead = true
 		}
 		current[m.Object] = m.Entry
 	}

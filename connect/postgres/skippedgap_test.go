@@ -122,3 +122,26 @@ func TestParallelAttemptsPassAGapTogether(t *testing.T) {
 	require.Equal(t, "delivered", suite.Deliver(t, sink, &plugin.SinkBatch{Ordered: true, Deliveries: both.Deliveries[:1]}))
 	require.NoError(t, write(t.Context(), conn.Conn().PgConn(), both.Deliveries[1:]))
 }
+
+// The slot still has the changes from before the table left the publication, and sends them after the skip.
+func TestAChangeFromBeforeAGapLeavesNoRowInTheRebuiltCopy(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	db := pgtest.New(t)
+	db.SQL(`CREATE TABLE t (n int PRIMARY KEY); CREATE TABLE copy (n int PRIMARY KEY); CREATE PUBLICATION p FOR TABLE t`)
+	sink := openSink(t, db, 1, suite.Map{"apply": suite.Map{"public.t": "copy"}})
+	h := newHost(t, db, withSnapshot("p"))
+	h.finishSnapshot()
+
+	h.pause(db, "p_snapshot")
+	db.SQL(`INSERT INTO t VALUES (1), (2); ALTER PUBLICATION p DROP TABLE t; DELETE FROM t WHERE n = 1; ALTER PUBLICATION p ADD TABLE t`)
+	h.requireGap("removed and added again")
+	h.skipGap()
+	h.restart()
+	h.finishSnapshot()
+
+	require.Equal(t, "delivered delivered permanent", suite.Deliver(t, sink, h.since(0)))
+	db.SQL(`TRUNCATE copy`)
+	require.Equal(t, "delivered", suite.Deliver(t, sink, h.since(2)))
+	require.Equal(t, "2", db.SQL(`TABLE copy`))
+}

@@ -173,6 +173,12 @@ func changeID(t *pglogrepl.BeginMessage, number uint64) string {
 	return fmt.Sprintf("%016X-%d-%d", uint64(t.FinalLSN), t.CommitTime.UnixMicro(), number)
 }
 
+// isAfterGap reports whether the record being queued follows a skipped gap. Rows of a snapshot are outside any transaction.
+func (s *stream) isAfterGap() bool {
+	mayPrecedeGap := s.at.GapAhead && s.transaction != nil && uint64(s.transaction.FinalLSN) < s.at.Accepted
+	return s.at.Skipped != "" && !mayPrecedeGap
+}
+
 // push fills in the ID, source and time of a record, and queues it. passed is called once the record is in a batch.
 //
 // The node would split an oversized record itself, but it rejects responses above 64 MiB. So push splits the record first,
@@ -182,7 +188,7 @@ func (s *stream) push(record *plugin.Record, id string, at time.Time, passed fun
 	e.Id = id + s.at.Suffix
 	e.Source = s.at.Stream
 	e.Time = at.UTC().Format(time.RFC3339Nano)
-	if s.at.Skipped != "" {
+	if s.isAfterGap() {
 		e.Extensions = append(e.Extensions, &plugin.Extension{Name: gapExtension, Value: s.at.Skipped})
 	}
 
