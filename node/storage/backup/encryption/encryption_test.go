@@ -11,7 +11,6 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"filippo.io/age"
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/testkit/agekey"
@@ -142,11 +141,12 @@ func TestBadKeysAreRejectedWithoutBeingShown(t *testing.T) {
 }
 
 func TestAPrivateKeyMayBeSavedOnWindows(t *testing.T) {
-	key, err := age.GenerateX25519Identity()
+	key := agekey.New(t)
+	text, err := os.ReadFile(key.File)
 	require.NoError(t, err)
-	encrypted := encrypt(t, []byte("events"), key.Recipient().String())
+	encrypted := encrypt(t, []byte("events"), key.Public)
 
-	for encoding, saved := range windowstext.Forms("# created today\n" + key.String() + "\n") {
+	for encoding, saved := range windowstext.Forms(string(text)) {
 		path := filepath.Join(t.TempDir(), "key.txt")
 		require.NoError(t, os.WriteFile(path, saved, 0o600))
 
