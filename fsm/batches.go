@@ -22,7 +22,8 @@ import (
 // Invariant: only closed batches are sent, and a closed batch keeps its range until all of it is resolved (I6). Its id
 // need not be stored here, because it is a hash of the cluster, the channel, the emitter and the positions of the range's
 // first and last event (ids.go). The id thus stays the same when an attempt leaves out events that are already resolved,
-// such as filtered ones. Replay jobs can form batches of their own: see Job.BatchID.
+// such as filtered ones. Only a purge before the first attempt changes it (leftout.go). Replay jobs
+// can form batches of their own: see Job.BatchID.
 
 // Batch is a closed range of channel sequence numbers that one emitter delivers together.
 type Batch struct{ First, Last uint64 }

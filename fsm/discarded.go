@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"cmp"
 	"math/bits"
 	"slices"
 
@@ -16,7 +15,8 @@ import (
 //
 // An emitter without discards pays nothing, and any other at most one bit for each event that a replay can still read.
 type discards struct {
-	marked    []numberedBlock // ascending; a set bit means discarded
+	marked    seqSet
+	leftOut   seqSet // see leftout.go
 	cancelled cancelledIDs
 
 	// Events up to discardsLostTo may have been discarded without a mark, and filtered ones up to cancelsLostTo may have been
@@ -24,23 +24,8 @@ type discards struct {
 	discardsLostTo, cancelsLostTo uint64
 }
 
-// numberedBlock is the block of the sequence numbers from number*blockBits on.
-type numberedBlock struct {
-	number uint64
-	*block
-}
-
 // forgetDiscardsEvery is long, because each pass has to look at all the blocks that an old dead letter keeps.
 const forgetDiscardsEvery = 60 * second
-
-func (d *discards) find(number uint64) (at int, found bool) {
-	return slices.BinarySearchFunc(d.marked, number, func(b numberedBlock, n uint64) int { return cmp.Compare(b.number, n) })
-}
-
-func (d *discards) isMarked(seq uint64) bool {
-	at, found := d.find(seq / blockBits)
-	return found && d.marked[at].words[seq%blockBits/64]>>(seq%64)&1 == 1
-}
 
 // markDiscarded marks the deliveries whose bits are set in word, in which bit 0 stands for seq. They must all lie in the same
 // word of the block as seq.
@@ -48,17 +33,7 @@ func (s *state) markDiscarded(e *emitter, seq, word uint64) {
 	if s.feature < secondLevel || word == 0 {
 		return
 	}
-
-	d, number := &e.discards, seq/blockBits
-	at, found := d.find(number)
-	if !found {
-		b := &block{row: rowKey(tableDiscarded, e.ch.index, e.index, number)}
-		d.marked = slices.Insert(d.marked, at, numberedBlock{number, b})
-	}
-
-	b := d.marked[at]
-	b.words[seq%blockBits/64] |= word << (seq % 64)
-	s.markDirty(b.row)
+	s.markDirty(e.discards.marked.add(e, tableDiscarded, seq, word))
 }
 
 // markPendingDiscarded marks the pending deliveries in first..last. Call it just before they are resolved, because the range
@@ -127,7 +102,7 @@ func (s *state) beginRememberingDiscards() {
 func (s *state) forgetDiscards() {
 	for _, c := range s.order {
 		for _, e := range c.emitters {
-			if len(e.discards.marked)+len(e.discards.cancelled.all) > 0 {
+			if len(e.discards.marked)+len(e.discards.leftOut)+len(e.discards.cancelled.all) > 0 {
 				s.forgetDiscardsOf(e, c.seqBelow(c.readableFrom(s.horizon)))
 			}
 		}
@@ -136,6 +111,8 @@ func (s *state) forgetDiscards() {
 
 // forgetDiscardsOf forgets the emitter's discards up to goneTo, which is where a new range would begin at the earliest.
 func (s *state) forgetDiscardsOf(e *emitter, goneTo uint64) {
+	s.forgetLeftOut(e, goneTo)
+
 	job := s.jobs.using(e.ref())
 	e.discards.marked = slices.DeleteFunc(e.discards.marked, func(b numberedBlock) bool {
 		first := b.number * blockBits
@@ -171,7 +148,7 @@ func (m *Machine) Discarded(ref delivery.EmitterRef, seq uint64, source, id stri
 	if e == nil {
 		return false
 	}
-	if e.discards.isMarked(seq) {
+	if e.discards.marked.has(seq) {
 		return true
 	}
 
@@ -222,7 +199,7 @@ func (m *Machine) DiscardBlocks(ref delivery.EmitterRef, from uint64) (blocks []
 		return nil
 	}
 
-	at, _ := e.discards.find(from / blockBits)
+	at, _ := e.discards.marked.find(from / blockBits)
 	for _, b := range e.discards.marked[at:] {
 		blocks = append(blocks, DiscardBlock{First: b.number * blockBits, words: b.words})
 	}
@@ -255,11 +232,7 @@ func (m *Machine) LostDiscards(ref delivery.EmitterRef) Batch {
 //	key    channel, emitter, block
 //	value  as in the table resolved
 func appendDiscarded(dst []byte, e *emitter, id rowID) ([]byte, bool) {
-	at, found := e.discards.find(id.nums[2])
-	if !found {
-		return dst, false
-	}
-	return e.discards.marked[at].append(dst), true
+	return e.discards.marked.appendBlock(dst, id.nums[2])
 }
 
 func readDiscarded(_ *state, e *emitter, id rowID, r *wire.Reader) {

@@ -17,7 +17,7 @@ type fork struct {
 // end at or before the applied index keep their ids, so that a destination recognizes those that it already has (P6).
 //
 // In two rare cases, such a batch has other events than the one that the old cluster delivered under its id. The old
-// cluster may have purged, cancelled or discarded some of them after the backup. And a recovery forks only after the
+// cluster may have cancelled some, or discarded them from a parked batch (leftout.go). And a recovery forks only after the
 // uncommitted end of the log, which a later leader may have replaced (docs/internals/design/backup.md#recovery-and-warm-copies).
 //
 // Fork changes the state outside the log. Call it only offline, before the first snapshot of a new cluster whose

@@ -25,6 +25,9 @@ func (s *state) purgeUpTo(e *emitter, last uint64) (counts command.PurgeCounts) 
 	// Later events may have joined the last batch. Nobody has seen an open batch, but a closed one may be on its way to the
 	// destination, and must then stay whole (I6).
 	if last > e.cut {
+		for seq := e.cut + 1; seq <= last && last < e.ch.seq; seq++ {
+			s.leaveOut(e, seq)
+		}
 		s.cutOpen(e)
 	} else if b, ok := e.batches.find(last); ok && e.nextUnresolved(last+1, b.Last) <= b.Last {
 		counts.Kept = uint64(e.pendingIn(Batch{b.First, last}))
@@ -88,11 +91,18 @@ func (s *state) purgeEvents(p command.PurgeEvents) command.PlainResult {
 		}
 	}
 
+	leftOut := slices.DeleteFunc(slices.Clone(p.LeftOut), e.has)
+
 	result := s.purge(p.Purge())
 	if result.Status != command.OK {
 		return result
 	}
 
+	for _, seq := range leftOut {
+		if e.has(seq) {
+			s.leaveOut(e, seq)
+		}
+	}
 	for _, l := range closed {
 		s.rememberClosed(l)
 	}

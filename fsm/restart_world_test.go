@@ -160,6 +160,7 @@ func (w *world) purge(e EmitterInfo) {
 	for _, seq := range events.Seqs {
 		events.Heads = append(events.Heads, command.Head{Seq: seq + 1, Position: event.Position{Index: w.index, Ordinal: uint32(seq)}})
 	}
+	events.LeftOut = events.Seqs[:w.IntN(len(events.Seqs)+1)]
 	w.do(events)
 }
 

@@ -50,6 +50,7 @@ const (
 	tableLostDiscards     table = 36
 	tableFormerDefaults   table = 37
 	tablePreserved        table = 38
+	tableLeftOut          table = 39
 
 	tableEnd table = iota + 1 // one more than the lines above
 )
@@ -96,6 +97,7 @@ var tables = [tableEnd]tableDef{
 	tableLostDiscards:     perEmitter("lost-discards", appendLostDiscards, readLostDiscards, markEmitterRowDirty),
 	tableFormerDefaults:   perChannel("former-defaults", appendFormerDefaults, readFormerDefaults, markChannelRowDirty),
 	tablePreserved:        perChannel("preserved", appendPreserved, readPreserved, markPreservedDirty),
+	tableLeftOut:          perEmitter("left-out", appendLeftOut, readLeftOut, markLeftOutDirty),
 }
 
 // tableDef connects a table to the state. Build it with global, perChannel or perEmitter.

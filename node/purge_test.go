@@ -29,6 +29,7 @@ type mailer struct {
 
 	mu       sync.Mutex
 	received []string // the ids in each request that got a 200
+	batchIDs []string // of all requests
 }
 
 const (
@@ -49,6 +50,10 @@ func withMailer(t *testing.T, nodes int, order, settings string, test func(*test
 }
 
 func (m *mailer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	m.mu.Lock()
+	m.batchIDs = append(m.batchIDs, r.Header.Get("Webhook-Id"))
+	m.mu.Unlock()
+
 	body, _ := io.ReadAll(r.Body)
 	switch status := int(m.status.Load()); status {
 	case hangs:
@@ -256,6 +261,40 @@ func TestAPurgeTakesEventsOnlyOutOfBatchesThatWereNeverSent(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Under the old id, a receiver would drop the purged events if a restore brought them back.
+func TestAPurgeGivesABatchThatWasNeverSentANewIDOnce(t *testing.T) {
+	withMailer(t, 1, "total", `"batch":{"events":3,"linger":"1m"},`, func(t *testing.T, m *mailer) {
+		explainedID := func() string {
+			return ask[apitype.Explained](m.nodes[0], "GET /v1/events/r3", "").Events[0].Deliveries[1].BatchID
+		}
+
+		m.pause()
+		m.post("p1", "x2", "r3")
+		whole := explainedID()
+		m.requirePurge(params{"type": "p"}, 1, 0)
+		renamed := explainedID()
+		require.NotEqual(t, whole, renamed)
+
+		// Once the destination has seen the batch, it keeps its id.
+		m.status.Store(http.StatusUnprocessableEntity)
+		m.operate("emitters/c/mail/resume", "{}")
+		time.Sleep(10 * time.Second)
+		m.pause()
+		m.requirePurge(params{"type": "x"}, 1, 0)
+		m.restart(0)
+
+		m.status.Store(http.StatusOK)
+		m.operate("emitters/c/mail/resume", "{}")
+		time.Sleep(10 * time.Second)
+		m.operate("emitters/c/mail/retry", "{}")
+		m.requireFinally("r3")
+
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		require.Equal(t, []string{renamed, renamed}, m.batchIDs)
+	})
 }
 
 func TestAPurgeByAgeTakesOnlyWhatWasCounted(t *testing.T) {

@@ -138,6 +138,7 @@ func samples() map[string]Command {
 			PurgeSelection: PurgeSelection{PausedAt: 99, Seqs: []uint64{5, 299}},
 			Letters:        true,
 			Heads:          []Head{{Seq: 6, Position: p(1000, 4)}},
+			LeftOut:        []uint64{299},
 		},
 		"job-steps": JobSteps{
 			ID:         id,

@@ -78,6 +78,8 @@ type PurgeEvents struct {
 	Letters bool
 	// Heads has the first remaining event of each stuck batch that loses some, because the state has no positions.
 	Heads []Head
+	// LeftOut has those of Seqs that leave a batch which was never sent, and which therefore gets a new id.
+	LeftOut []uint64
 }
 
 // Head is the first pending event of a batch.
@@ -94,7 +96,7 @@ func (c PurgeEvents) Purge() Purge {
 // Kind implements Command.
 func (PurgeEvents) Kind() Kind { return KindPurgeEvents }
 
-// Append appends | channel n | emitter n | last n | paused at z | seqs | letters b | count n | { seq n | position } ... |.
+// Append appends | channel n | emitter n | last n | paused at z | seqs | letters b | count n | { seq n | position } ... | seqs |.
 func (c PurgeEvents) Append(dst []byte) []byte {
 	dst = wire.AppendUint(wire.AppendUint(wire.AppendUint(head(dst, KindPurgeEvents), c.ChannelIndex), c.EmitterIndex), c.Last)
 	dst = appendSeqs(wire.AppendInt(dst, c.PausedAt), c.Seqs)
@@ -102,7 +104,7 @@ func (c PurgeEvents) Append(dst []byte) []byte {
 	for _, h := range c.Heads {
 		dst = appendPosition(wire.AppendUint(dst, h.Seq), h.Position)
 	}
-	return dst
+	return appendSeqs(dst, c.LeftOut)
 }
 
 func decodePurgeEvents(r *wire.Reader) Command {
@@ -119,5 +121,6 @@ func decodePurgeEvents(r *wire.Reader) Command {
 		}
 		c.Heads = append(c.Heads, h)
 	}
+	c.LeftOut = readSeqs(r)
 	return c
 }

@@ -303,5 +303,5 @@ func (s *Service) batchID(ctx context.Context, em fsm.EmitterInfo, first, last u
 	if len(ends) < 2 {
 		return "", fmt.Errorf("sequence numbers %d to %d are not all in the log", first, last)
 	}
-	return s.machine.BatchID(em.EmitterRef, ends[0], ends[1]), nil
+	return s.machine.BatchIDAfterPurges(em.EmitterRef, fsm.Batch{First: first, Last: last}, ends[0], ends[1]), nil
 }

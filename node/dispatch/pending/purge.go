@@ -163,6 +163,7 @@ func (p *purgeStep) commit(ctx context.Context, chosen purgeChoice) (none comman
 		PurgeSelection: command.PurgeSelection{PausedAt: p.emitter.PausedAt, Seqs: chosen.seqs},
 		Letters:        p.Selection.NamesEvents(),
 		Heads:          chosen.heads,
+		LeftOut:        chosen.leftOut,
 	}
 
 	var proposal command.Command = purge

@@ -19,6 +19,8 @@ type purgeChoice struct {
 	named []NamedEvent
 	heads []command.Head
 
+	leftOut []uint64 // those of seqs that leave a batch which was never sent
+
 	kept, leftParked uint64
 	next             uint64 // the first sequence number that was not examined
 }
@@ -122,7 +124,8 @@ func (p *purgeStep) decide(batch *examinedBatch, chosen *purgeChoice) {
 	// The state of feature level 1 would go on naming a parked batch after its discarded event.
 	parked := stuck.State == fsm.StateParked && p.deps.Machine.PurgesEvents()
 	shrinks := batch.others > 0 && slices.ContainsFunc(batch.selected, func(e selectedEvent) bool { return e.inBatch })
-	staysWhole := shrinks && !parked && p.mayHaveBeenSent(batch, waits)
+	unsent := shrinks && !p.mayHaveBeenSent(batch, waits)
+	staysWhole := shrinks && !parked && !unsent
 
 	for _, e := range batch.selected {
 		if e.inBatch && staysWhole {
@@ -131,6 +134,9 @@ func (p *purgeStep) decide(batch *examinedBatch, chosen *purgeChoice) {
 		}
 
 		chosen.seqs = append(chosen.seqs, e.Seq)
+		if e.inBatch && unsent {
+			chosen.leftOut = append(chosen.leftOut, e.Seq)
+		}
 		if p.Selection.NamesEvents() && len(chosen.named) < maxNamed {
 			chosen.named = append(chosen.named, e.NamedEvent)
 		}
