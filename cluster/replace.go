@@ -188,10 +188,16 @@ func (t *leaderTerm) planSwap(servers []raft.Server, s seat) ([]memberChange, er
 		return nil, fmt.Errorf("%w: node %s has no new voter id that waits for its vote", ErrRejected, s.name())
 	case !t.inContact(promote.ID) || t.upToDate(promote.ID) != nil:
 		return nil, fmt.Errorf("%w: %s has not caught up yet, or is not running", ErrRejected, promote.ID)
-	case s.vacant():
-		return []memberChange{promote}, nil
-	case t.inContact(s.oldest()):
+	case !s.vacant() && t.inContact(s.oldest()):
 		return nil, fmt.Errorf("%w: the old voter %s still responds", ErrRejected, s.oldest())
+	}
+
+	reported, _ := t.view.reports.ofVoter(promote.ID)
+	if err := t.reachedJoin(promote.ID, reported.Self.LastIndex); err != nil {
+		return nil, err
+	}
+	if s.vacant() {
+		return []memberChange{promote}, nil
 	}
 
 	for _, other := range seatsOf(servers) {
