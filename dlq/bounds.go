@@ -237,7 +237,7 @@ func (v *Volume) reindex() error {
 
 		s.replaced = 0
 		err := v.eachLine(sealedName(s.number), -1, func(_ span, line []byte, whole bool) error {
-			if id, state, ok := headOf(line); ok && whole {
+			if id, state, ok := headOf(line); ok && whole && checkLine(line) == nil {
 				h := hashID(id)
 				if at, held := v.index.at[h]; !held {
 					v.index.put(h, newIndexEntry(s.number, state))
@@ -302,7 +302,8 @@ func (v *Volume) checkActive() error {
 // up max_files.
 func (v *Volume) compact() error {
 	for i := len(v.sealed) - 1; i >= 0; i-- {
-		if v.sealed[i].replaced == 0 {
+		// Skipped lines must go too, because a merge would join a torn one with the next record.
+		if v.sealed[i].replaced == 0 && !v.sealed[i].skipped {
 			continue
 		}
 		if err := v.rewriteSealed(i, func([]byte) edit { return edit{} }); err != nil {

@@ -106,6 +106,9 @@ type span struct{ from, to int64 }
 
 // scrub durably moves a file's valid records to target and the rest to the quarantine. It deletes a file
 // without valid records.
+//
+// On a full disk the invalid lines stay in the file, where readers skip them, because only an open volume can prune and so free
+// the space.
 func (v *Volume) scrub(number uint64, name, target string) (segment, error) {
 	s := segment{number: number}
 	var bad []span
@@ -132,15 +135,44 @@ func (v *Volume) scrub(number uint64, name, target string) (segment, error) {
 	}
 
 	// The bad lines must be durable in the quarantine before keep removes them from the file.
+	copied := false
 	if len(bad) > 0 {
-		if err := v.quarantine(name, bad); err != nil {
+		err := v.separate(name, target, s.size, bad)
+		switch {
+		case err == nil:
+			copied = true
+		case vfs.IsNoSpace(err) && !vfs.NoDescriptor(err):
+			v.log.Error("invalid lines skipped, because there is no space to move them to the quarantine file", "file", name, "lines", len(bad))
+			s.skip(bad)
+		default:
 			return s, fmt.Errorf("quarantine %d lines of %s: %w", len(bad), name, err)
 		}
 	}
-	if err := v.keep(name, target, s.size, bad); err != nil {
+
+	if err := v.keep(name, target, s.size, copied); err != nil {
 		return s, fmt.Errorf("recover %s: %w", name, err)
 	}
 	return s, nil
+}
+
+// separate durably copies a file's valid lines, which have good bytes, to the temporary file of target, and the bad ones to the
+// quarantine. It leaves the file itself alone, and no temporary file after an error.
+func (v *Volume) separate(name, target string, good int64, bad []span) error {
+	if good == 0 {
+		return v.quarantine(name, bad)
+	}
+
+	// The larger copy comes first, so that attempts on a nearly full disk don't fill the quarantine with duplicates.
+	tmp := v.path(target + tmpSuffix)
+	if err := v.copyWithout(name, tmp, bad); err != nil {
+		return err
+	}
+
+	err := v.quarantine(name, bad)
+	if err != nil {
+		_ = v.fs.Remove(tmp) // If this fails too, the next prune removes it.
+	}
+	return err
 }
 
 // scanLine reads only the fields that the index needs, which is ten times as fast as ParseLine. It parses
@@ -154,18 +186,23 @@ func scanLine(line []byte) (Record, error) {
 	return ParseLine(line)
 }
 
-// keep durably moves the valid lines from the file called name to the file called target. good is their size in bytes.
-func (v *Volume) keep(name, target string, good int64, bad []span) error {
+// keep durably moves size bytes of lines from the file called name to the file called target. If copied is set, it takes them
+// from the temporary file that separate has written.
+func (v *Volume) keep(name, target string, size int64, copied bool) error {
 	switch {
-	case good == 0:
+	case size == 0:
 		if err := v.fs.Remove(v.path(name)); err != nil {
 			return err
 		}
-	case len(bad) > 0:
-		if err := v.rewrite(name, target, bad); err != nil {
+	case copied:
+		if err := v.fs.Rename(v.path(target+tmpSuffix), v.path(target)); err != nil {
 			return err
 		}
 		if name != target {
+			// The copy must be durable under its name before the original goes.
+			if err := v.fs.SyncDir(v.dir); err != nil {
+				return err
+			}
 			if err := v.fs.Remove(v.path(name)); err != nil {
 				return err
 			}
@@ -192,30 +229,21 @@ func (v *Volume) syncFile(name string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// rewrite atomically and durably replaces target with a copy of a file that omits the bad spans.
-func (v *Volume) rewrite(name, target string, bad []span) (err error) {
+// copyWithout writes a copy of a file that omits the bad spans to the path tmp.
+func (v *Volume) copyWithout(name, tmp string, bad []span) (err error) {
 	from, err := v.fs.Open(v.path(name))
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, from.Close()) }()
 
-	tmp := v.path(target + tmpSuffix)
-	err = v.writeTo(tmp, func(to vfs.File) error {
+	return v.writeTo(tmp, func(to vfs.File) error {
 		info, err := from.Stat()
 		if err != nil {
 			return err
 		}
 		return copySpans(to, from, goodSpans(bad, info.Size()))
 	})
-	if err != nil {
-		return err
-	}
-
-	if err := v.fs.Rename(tmp, v.path(target)); err != nil {
-		return err
-	}
-	return v.fs.SyncDir(v.dir)
 }
 
 // goodSpans returns the spans between the bad ones.
@@ -256,9 +284,17 @@ func (v *Volume) quarantine(name string, bad []span) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, to.Close()) }()
-	if _, err := to.Seek(0, io.SeekEnd); err != nil {
+	end, err := to.Seek(0, io.SeekEnd)
+	if err != nil {
 		return err
 	}
+
+	// A part of a line would keep the last free space, and merge with the next one.
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, to.Truncate(end))
+		}
+	}()
 
 	for _, b := range bad {
 		if err := copySpans(to, from, []span{b}); err != nil {

@@ -17,6 +17,7 @@ type segment struct {
 	size                       int64
 	modified                   time.Time // the file's modification time after the volume last wrote it; zero if unknown
 	damaged                    bool      // it has invalid lines, or could not be read again, so the index may be wrong about it
+	skipped                    bool      // its size includes invalid lines that the index leaves out, because the quarantine had no space
 	records                    int       // lines, including those with a duplicate id
 	replaced                   int       // lines superseded by a later record
 	oldestDead, oldestPoisoned time.Time
@@ -37,6 +38,18 @@ func (v *Volume) modTime(name string) time.Time {
 		return time.Time{}
 	}
 	return info.ModTime()
+}
+
+// skip notes that invalid lines stay in the file. If it has no record, its size stays 0, so that it is deleted.
+func (s *segment) skip(bad []span) {
+	if s.size == 0 {
+		return
+	}
+
+	s.skipped = true
+	for _, b := range bad {
+		s.size += b.to - b.from
+	}
 }
 
 func (s *segment) charge(channel string, bytes int64) {
