@@ -27,6 +27,9 @@ type Follower struct {
 	at      Mark   // read up to here; the replica may be further
 	epoch   uint64 // the highest of the objects read
 	clock   activeNodeClock
+
+	unwanted uint64 // see Shed; 0 if there is no request
+	examined string // the key of the last catalog that was examined for such a request
 }
 
 // Follow returns a follower of the given cluster's log.
@@ -53,9 +56,45 @@ func (f *Follower) CatchUp(ctx context.Context) (Head, error) {
 	return h, err
 }
 
+// Shed asks the next CatchUp to rid the replica of the entries up to index, by restoring it from the bucket's snapshot and reading
+// the later entries again. That happens only if the bucket itself no longer has those entries, and each catalog is
+// considered only once. An index of 0 asks for nothing.
+func (f *Follower) Shed(index uint64) { f.unwanted = index }
+
+// shed serves the request of Shed, if there is one.
+func (f *Follower) shed(ctx context.Context, h Head) error {
+	unwanted := f.unwanted
+	f.unwanted = 0
+	if unwanted == 0 || h.Catalog == f.examined {
+		return nil
+	}
+
+	c, err := f.bucket.catalog(ctx, h)
+	if err != nil {
+		return err
+	}
+	f.examined = h.Catalog
+	if c.Snapshot.Base < unwanted {
+		return nil
+	}
+
+	f.bucket.logger.Info("reading the log from the bucket again, to erase old payloads from the local copy", "first", c.Snapshot.Base+1)
+	f.at, f.epoch = Mark{}, 0
+	return f.restore(ctx, c)
+}
+
 func (f *Follower) readThrough(ctx context.Context, h Head) error {
 	if h.ClusterID != f.cluster {
 		return damaged("the head now belongs to cluster %x", h.ClusterID[:])
+	}
+
+	// If a take-over is near, it must not wait for a download. And the replica may be the last good copy of a bucket that was
+	// rolled back.
+	if last, _ := f.replica.Last(); h.Released || h.Durable.Index < last {
+		f.unwanted = 0
+	}
+	if err := f.shed(ctx, h); err != nil {
+		return err
 	}
 
 	if f.at.Number < h.Collected.Number || f.at.Index < h.Collected.Index {

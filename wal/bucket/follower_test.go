@@ -277,3 +277,38 @@ func TestAnActiveNodeCountsItsBucketLeaseFromBeforeItSentTheHead(t *testing.T) {
 		require.Equal(t, takeOverAfter-slow, active.LeaseRemaining())
 	})
 }
+
+func TestAFollowerReadsTheLogAgainOnlyIfThatRidsItOfTheUnwantedEntries(t *testing.T) {
+	for name, c := range map[string]struct {
+		unwanted uint64
+		released bool
+		restores int
+	}{
+		"nothing is unwanted":          {},
+		"the bucket has erased them":   {unwanted: 2, restores: 1},
+		"the bucket still has one":     {unwanted: 3},
+		"the standby has to take over": {unwanted: 2, released: true},
+	} {
+		simulate(t, func(t *testing.T, o *objects) {
+			active := newActiveNode(t, o)
+			standby := newProcess(t, o)
+			active.writeEntries(5)
+			time.Sleep(2 * heartbeatInterval) // A heartbeat announces the entries.
+			_, err := standby.follower.CatchUp(t.Context())
+			require.NoError(t, err)
+
+			require.NoError(t, active.collect(t.Context(), snapshotUpTo(2)))
+			if c.released {
+				require.NoError(t, active.Release(t.Context()))
+			}
+
+			for range 3 {
+				standby.follower.Shed(c.unwanted)
+				_, err = standby.follower.CatchUp(t.Context())
+				require.NoError(t, err, name)
+				require.Equal(t, active.entries, standby.entries, name)
+			}
+			require.Equal(t, c.restores, standby.restores, name)
+		})
+	}
+}
