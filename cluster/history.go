@@ -10,7 +10,8 @@ import (
 )
 
 // A snapshot brings the log only from the floor on. The node copies the older entries afterwards, and nothing waits for that
-// except the removal of the last member that has them (docs/internals/design/replication.md#copying-the-history). Package
+// except the removal of the last member that has them, and a readiness probe that asks for it
+// (docs/internals/design/replication.md#copying-the-history). Package
 // node/storage/historycopy does the copying, and this file has what it needs of the cluster.
 
 // HistoryCopy is the state of a node's copy of the history. It is a part of the node's report.

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"sync"
 	"testing"
 	"time"
 
@@ -144,5 +145,39 @@ func TestASmallNodeDropsItsCopiesWithoutShorteningTheHistory(t *testing.T) {
 			require.NoError(t, json.Unmarshal([]byte(c.expectAt(small, http.StatusGone, page+"?from=1", "")), &gone))
 			require.Less(t, gone.First, copiedFrom)
 		}
+	})
+}
+
+func TestTheChartsProbePassesOnlyOnceASecondMemberHasTheHistory(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	withQuietCluster(t, 4, 1, func(*config.Config) {}, func(t *testing.T, c *quietCluster) {
+		c.cutLogs()
+		c.declare("orders", "1h", webhookTo("/"))
+		c.sendNoise("orders", 3)
+		c.snapshotHistory()
+
+		// Only the first node is left with the history.
+		for _, node := range []int{2, 1} {
+			c.repeatUntilDone("DELETE /v1/cluster/members/"+c.nodes[node].cfg.Node.ID+"?force=true", "")
+			c.killNode(node)
+			time.Sleep(5 * time.Second) // it may have been the leader
+		}
+
+		const added = 3
+		c.startNode(added)
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		wg.Go(func() { c.repeatUntilDone(addMember, asVoter(c.nodes[added].cfg.Node.ID)) })
+
+		wait.Until(t, 30*time.Second, func() bool {
+			code, _ := c.callAt(t.Context(), added, "GET /readyz", "", "", "Penstock-Await", "history")
+			return code == http.StatusOK
+		}, "the new node passes the probe")
+
+		// Nothing was left to copy.
+		first := c.firstIndexOf(added)
+		time.Sleep(10 * time.Second)
+		require.LessOrEqual(t, first, c.firstIndexOf(added))
 	})
 }

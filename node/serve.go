@@ -51,6 +51,7 @@ func (n *Node) openAPI() {
 		Reader:            reader,
 		Log:               n.wal,
 		Ready:             n.ready,
+		HistoryAwaited:    func() error { return n.copier.Load().Awaited() },
 		Ingest:            n.ingest,
 		Explain:           explain.New(n.machine, reader, n.pending, n.deadLetters, n.cluster.Now),
 		Cores:             n.cores,

@@ -106,6 +106,8 @@ type Deps struct {
 	Deadline retention.Deadline // 0 for none
 
 	Ready func() error
+	// HistoryAwaited returns an error while this node, although ready, is copying history that only one other member has.
+	HistoryAwaited func() error
 	// Alive returns an error if only a restart can help this node.
 	Alive func() error
 	Audit Auditor

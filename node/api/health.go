@@ -8,6 +8,13 @@ import (
 	"penstock/node/access"
 )
 
+// With this header, /readyz also waits for the history, which matters to whoever replaces nodes but not to a load balancer. It is no
+// query parameter, because 0.3.0 rejects unknown ones, and the chart must be able to run that version's image.
+const (
+	headerAwait  = "Penstock-Await"
+	awaitHistory = "history"
+)
+
 // healthz returns 200 unless only a restart can help this node.
 func (a clusterAPI) healthz(r *http.Request) (apitype.Health, *problem) {
 	if err := a.deps.Alive(); err != nil {
@@ -23,6 +30,9 @@ func (a clusterAPI) healthz(r *http.Request) (apitype.Health, *problem) {
 // readyz returns 200 if this node has caught up, knows a leader, and is not draining.
 func (a clusterAPI) readyz(r *http.Request) (apitype.Health, *problem) {
 	err := a.deps.Ready()
+	if err == nil && r.Header.Get(headerAwait) == awaitHistory {
+		err = a.deps.HistoryAwaited()
+	}
 
 	// The reason can contain the names and addresses of other nodes, so only viewers may see it.
 	if err != nil && !mayView(a.deps.Access, r) {

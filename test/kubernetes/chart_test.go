@@ -124,6 +124,12 @@ func TestTheChartDelaysTheDrainAndWaitsForBoth(t *testing.T) {
 	require.Equal(t, 10+60+10, objects["StatefulSet/drill"].at("spec.template.spec.terminationGracePeriodSeconds").value)
 }
 
+func TestTheChartsPodsAreReadyOnlyOnceTheHistoryHasASecondCopy(t *testing.T) {
+	systems.Only(t)
+	container := render(t, full)["StatefulSet/drill"].list("spec.template.spec.containers")[0]
+	require.Contains(t, container.list("readinessProbe.httpGet.httpHeaders"), parse(t, "{name: Penstock-Await, value: history}"))
+}
+
 func TestOnlyNodesReachThePortsBetweenNodes(t *testing.T) {
 	systems.Only(t)
 	require.NotContains(t, render(t, minimal), "NetworkPolicy/drill", "it would widen the user's own policies")

@@ -82,6 +82,7 @@ type testNode struct {
 
 	damaged    map[uint64]bool
 	erasureDue uint64
+	soleUpTo   uint64 // as the cluster reports it
 	heldFrom   uint64 // a backup holds the entries from this one on, unless it is 0
 }
 
@@ -188,7 +189,7 @@ func (n *testNode) KeepsUp() bool { return !n.lags }
 func (n *testNode) Members() (members []cluster.Member) {
 	for _, m := range n.w.nodes {
 		log := m.Stats()
-		members = append(members, cluster.Member{ID: m.id, Leader: m.leads, Reachable: !m.unreachable && !m.unreported, BaseIndex: log.BaseIndex, LastIndex: log.Last})
+		members = append(members, cluster.Member{ID: m.id, Leader: m.leads, Reachable: !m.unreachable && !m.unreported, BaseIndex: log.BaseIndex, LastIndex: log.Last, SoleUpTo: m.soleUpTo})
 	}
 	return members
 }

@@ -97,6 +97,8 @@ type Copier struct {
 	obstacle atomic.Value  // a cluster.CopyObstacle
 	shedding atomic.Uint64 // while Shed runs, the index below which it may delete copies
 
+	readiness readiness
+
 	copying bool // a step has copied something since the last line in the log; owned by Run
 }
 

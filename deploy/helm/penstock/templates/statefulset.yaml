@@ -78,7 +78,12 @@ spec:
             - {name: gossip, containerPort: 7072}
             - {name: gossip-udp, containerPort: 7072, protocol: UDP}
           readinessProbe:
-            httpGet: {path: /readyz, port: https, scheme: HTTPS}
+            httpGet:
+              path: /readyz
+              port: https
+              scheme: HTTPS
+              # While this pod copies history that only one other pod has, the disruption budget must protect that pod.
+              httpHeaders: [{name: Penstock-Await, value: history}]
             periodSeconds: 2
             timeoutSeconds: 2
           {{- if not .Values.maintenance }}
