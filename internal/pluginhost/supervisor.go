@@ -88,7 +88,11 @@ func (s *Supervisor) run(ctx context.Context) {
 		}
 		secrets = s.host.cfg.Secrets
 
-		s.failures.Add(1)
+		// A source that stops itself for a critical reason works as it should, and has its own finding while that lasts.
+		if s.id.Role != plugin.RoleSource || !plugin.IsCritical(err) {
+			s.failures.Add(1)
+		}
+
 		if time.Since(began) >= stableAfter {
 			backoff, logged = minBackoff, ""
 		} else if exceededLimit(err) {

@@ -165,7 +165,7 @@ var metricConditions = []condition{
 		holds:       pluginKeepsFailing,
 		figure:      number,
 		title:       "The plugin of {role} {channel}/{name} has failed {figure} times in 15 minutes",
-		consequence: "The plugin is failing to start, crashing, or exceeding a resource limit.",
+		consequence: "The plugin is failing to start, crashing, exceeding a resource limit, or ending with an error.",
 		remedy:      "See the log of the node that runs it for the reason.",
 		command:     "penstock connector check {channel}",
 	},
