@@ -29,6 +29,8 @@ const (
 	soon = 4 * 24 * time.Hour
 	// quoted is the length of a destination's response in a finding, in characters.
 	quoted = 160
+	// quotedAdvice is that length for the error with which a sink plugin has parked an event, because it may end with the remedy.
+	quotedAdvice = 1024
 )
 
 // allEmitterFindings returns what is wrong with the emitters. Trouble of a node or of the cluster is reported once,
@@ -293,11 +295,13 @@ func (v *view) credentialsRemedy(e *emitter) string {
 	return "Check " + strings.Join(slices.Compact(refs), " and ") + " on " + v.nameOf(e.Ledger.Owner) + ", and on the other nodes."
 }
 
-func withResponse(reason, response string) string {
+func withResponse(reason, response string) string { return withQuote(reason, response, quoted) }
+
+func withQuote(reason, response string, length int) string {
 	if strings.TrimSpace(response) == "" {
 		return reason
 	}
-	return reason + " " + humanize.Quote(response, quoted)
+	return reason + " " + humanize.Quote(response, length)
 }
 
 // next says when the next attempt or probe is due, in a sentence with a leading space. It returns "" if none is scheduled.
@@ -401,7 +405,12 @@ func (v *view) causesOf(e *emitter, groups []*deadletter.Group, state string) (c
 		}
 	}
 
-	c.text = withResponse(largest.Reason, largest.Response)
+	length := quoted
+	if state == fsm.StateParked && e.declared.Plugin != nil {
+		length = quotedAdvice
+	}
+
+	c.text = withQuote(largest.Reason, largest.Response, length)
 	switch {
 	case count == 0:
 	case count == 1:
@@ -424,6 +433,15 @@ func (c causes) notResent() (text string) {
 	return text
 }
 
+// orDiscard offers to discard the parked events, as the end of a sentence. It returns "" for a sink plugin, which may build on
+// each event, as a copy of a table does. A discard would then silently leave its destination wrong.
+func (v *view) orDiscard(e *emitter) string {
+	if e.declared.Plugin != nil {
+		return ""
+	}
+	return ", or discard " + v.parkedEvents(e)
+}
+
 // parkedEvents names what a discard would drop, because one bad event parks its whole batch.
 func (v *view) parkedEvents(e *emitter) string {
 	batches, events := v.deps.Machine.Parked(e.ref)
@@ -443,7 +461,7 @@ func (v *view) parkedFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 		Cause:       c.text,
 		Event:       c.example,
 		Consequence: "Later events of " + verb(e.ParkedKeys, "this key", "these keys") + " are not sent. " + v.waiting(e),
-		Remedy:      "Fix the destination and replay the events, or discard " + v.parkedEvents(e) + ".",
+		Remedy:      "Fix the destination and replay the events" + v.orDiscard(e) + ".",
 	}
 	if v.resendsParked(e) {
 		return whileResending(e, f)
@@ -451,7 +469,7 @@ func (v *view) parkedFinding(e *emitter, groups []*deadletter.Group) apitype.Fin
 
 	f.Consequence += c.notResent()
 	if c.inSpec {
-		f.Remedy = "Fix the emitter's spec, or discard " + v.parkedEvents(e) + "."
+		f.Remedy = "Fix the emitter's spec" + v.orDiscard(e) + "."
 	}
 	f.Remedy += redirectAdvice(c.status) + tooLargeAdvice(e.declared, c.status)
 	v.adviseReplay(&f, e, groups, fsm.StateParked)

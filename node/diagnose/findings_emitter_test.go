@@ -2,6 +2,7 @@ package diagnose
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -10,9 +11,12 @@ import (
 	"penstock/client/apitype"
 	"penstock/emit"
 	"penstock/event"
+	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
+	"penstock/internal/untrusted"
+	"penstock/node/dispatch/deadletter"
 )
 
 // withTwoEmitters gives n2 a second emitter with the same status, in another channel.
@@ -92,5 +96,28 @@ func TestAnEmitterThatHasStoppedAtPoisonBlamesOnlyThat(t *testing.T) {
 		require.True(t, poison.is(findings[0]))
 		require.Equal(t, apitype.Critical, findings[0].Severity)
 		require.Contains(t, findings[0].Consequence, "has stopped")
+	})
+}
+
+// A sink may build on each event, as a copy of a table does, and then only its own error says how to go on.
+func TestTheParkedEventsOfASinkPluginGetItsWholeAdviceAndNoOfferToDiscard(t *testing.T) {
+	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
+		v, err := c.service.newView(t.Context(), func(string) bool { return true })
+		require.NoError(t, err)
+
+		advice := strings.Repeat("the table was replaced, ", 20) + "so empty the target"
+		groups := []*deadletter.Group{{Causes: 1, Events: 1, Response: untrusted.Stored([]byte(advice))}}
+		groups[0].Newest.State = fsm.StateParked
+		findingFor := func(declared spec.Emitter) apitype.Finding {
+			return v.parkedFinding(&emitter{ref: c.Emitter("orders", "crm").EmitterRef, declared: &declared}, groups)
+		}
+
+		ofPlugin := findingFor(spec.Emitter{Plugin: &spec.Plugin{Name: "ledger"}})
+		require.Contains(t, ofPlugin.Cause, advice)
+		require.NotContains(t, ofPlugin.Remedy, "discard")
+
+		ofWebhook := findingFor(spec.Emitter{Webhook: &spec.Webhook{}})
+		require.NotContains(t, ofWebhook.Cause, advice)
+		require.Contains(t, ofWebhook.Remedy, "discard")
 	})
 }
