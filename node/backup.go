@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"strconv"
 	"time"
 
@@ -79,35 +80,42 @@ func (n *Node) runUploader(ctx context.Context) {
 	}
 }
 
-// finishBackup uploads the rest of the log during a drain, unless another node will. A failure does not fail the drain,
-// because the entries are safe on this node's disk.
-func (n *Node) finishBackup(ctx context.Context, wasLeader bool) {
+// finishBackup uploads the rest of the log during a drain. It fails if the bucket lacks entries that no other node will upload.
+func (n *Node) finishBackup(ctx context.Context, wasLeader bool) error {
 	uploader := n.uploader.Load()
 	if uploader == nil {
-		return
+		return nil
 	}
 
+	err := n.flushBackup(ctx, uploader, wasLeader)
+	if err == nil || n.anotherLeaderStays() {
+		return nil
+	}
+	return fmt.Errorf("%s (the bucket is known to reach index %d): %w", backupIncomplete, uploader.State().Saved.Index, err)
+}
+
+func (n *Node) flushBackup(ctx context.Context, uploader *chain.Uploader, wasLeader bool) error {
 	ctx, cancel := context.WithTimeout(ctx, finalBackupTimeout(n.cfg.Drain.Duration()))
 	defer cancel()
 
 	select {
 	case <-n.uploaderStopped:
 	case <-ctx.Done():
-		n.log.Warn(backupIncomplete, "error", ctx.Err())
-		return
+		return ctx.Err()
 	}
+
+	defer func() {
+		if n.closeBackupBucket != nil { // Flush may be the first to open it
+			n.closeBackupBucket()
+		}
+	}()
 
 	// A leader that has just handed over always tries, because its successor may be stopping too, and reports take up to
-	// two seconds to show that. A failure matters only if no leader stays.
-	if wasLeader || !n.anotherLeaderStays() {
-		if err := uploader.Flush(ctx); err != nil && !n.anotherLeaderStays() {
-			n.log.Warn(backupIncomplete, "saved_index", uploader.State().Saved.Index, "error", err)
-		}
+	// two seconds to show that.
+	if !wasLeader && n.anotherLeaderStays() {
+		return nil
 	}
-
-	if n.closeBackupBucket != nil {
-		n.closeBackupBucket()
-	}
+	return uploader.Flush(ctx)
 }
 
 // anotherLeaderStays reports whether another node leads, and is not stopping.

@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client/apitype"
+	"penstock/cluster/datadir"
 	"penstock/fsm"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/agekey"
@@ -678,7 +679,6 @@ func TestBucketGetsTheRestOfTheLogWhenTheLastNodeStops(t *testing.T) {
 			got, _, err := store.fetch(t.Context(), chain.Request{})
 			require.NoError(t, err)
 			require.Equal(t, nodes[0].node.machine.Overview().Hash, got.StateHash)
-			require.NotContains(t, nodes[0].log.String(), backupIncomplete)
 		})
 	}
 }
@@ -691,9 +691,19 @@ func TestBucketThatIsAwayWhenTheLastNodeStopsIsReported(t *testing.T) {
 		store.inject(hanging)
 		e.post("/v1/channels/orders/events", "1\n")
 
-		e.end()
-		require.Contains(t, e.log.String(), backupIncomplete)
-		require.Contains(t, e.log.String(), "stopped clean")
+		e.stop()
+		err := e.wait()
+		require.Equal(t, datadir.ExitDrainFailed, ExitCode(err))
+		require.ErrorContains(t, err, backupIncomplete)
+
+		// The advice in the error works.
+		store.inject(nil)
+		again := restartOn(t, e.cfg, store)
+		require.True(t, again.node.storage.CleanStart, "nothing is wrong with the disk")
+		again.end()
+		got, _, err := store.fetch(t.Context(), chain.Request{})
+		require.NoError(t, err)
+		require.Equal(t, again.node.machine.Overview().Hash, got.StateHash)
 	})
 }
 
@@ -710,7 +720,6 @@ func TestBucketThatIsAwayDoesNotHoldUpALeaderThatHasASuccessor(t *testing.T) {
 		require.False(t, leader.node.cluster.IsLeader())
 
 		require.NoError(t, leader.wait())
-		require.NotContains(t, leader.log.String(), backupIncomplete)
 		store.inject(nil)
 	})
 }
@@ -764,6 +773,9 @@ func TestBackupFailureFromBeforeTheFirstLeaderIsNotDatedBack(t *testing.T) {
 		e.putChannel("orders")
 		time.Sleep(10 * time.Second)
 		require.WithinDuration(t, e.node.cluster.Now(), e.node.uploader.Load().State().Failure.Since, time.Minute)
+
+		store.inject(nil)
+		e.untilSaved()
 	})
 }
 
@@ -805,5 +817,6 @@ func TestARestoreThatIsInterruptedAfterTheBucketsHeadSaysHowToGoOn(t *testing.T)
 		restored := runOnBuckets(t, cfg, backups, log)
 		restored.until(func() bool { return restored.node.ready() == nil })
 		ask[apitype.Channel](restored.running, "GET /v1/channels/orders", "")
+		restored.untilSaved()
 	})
 }

@@ -49,7 +49,7 @@ func (n *Node) delayDrain() {
 // drain stops the node in the order required by docs/internals/design/interfaces.md#clean-shutdown. It refuses new connections
 // and rejects new work, finishes accepted requests and inbound webhooks, commits known outcomes, transfers leadership, and syncs
 // the log and checkpoint. Only then does it write the clean-stop marker. If it runs out of time, the node exits with code 14
-// and no marker.
+// and no marker. If only the last upload of the backup fails, the code is 14 too, but the disk is in order and gets its marker.
 func (n *Node) drain(servers []*http.Server, stopLoops func(), loopsDone <-chan struct{}) error {
 	limit := time.Duration(n.cfg.Drain)
 	n.log.Info("draining", "limit", limit.String())
@@ -84,16 +84,17 @@ func (n *Node) drain(servers []*http.Server, stopLoops func(), loopsDone <-chan 
 	}
 
 	// This follows the handover, so that an unreachable bucket cannot keep a stopping node in the lead.
-	n.finishBackup(ctx, wasLeader)
+	unsaved := n.finishBackup(ctx, wasLeader)
 
 	n.stopServing(servers)
 	failed("close", n.closeParts())
-	return n.leave(failures)
+	return n.leave(failures, unsaved)
 }
 
 // leave writes the clean-stop marker if there were no failures, and then unlocks the directory. In the
-// opposite order, the marker could appear after the next process has started, and hide its crash.
-func (n *Node) leave(failures []error) error {
+// opposite order, the marker could appear after the next process has started, and hide its crash. unsaved is
+// the result of finishBackup.
+func (n *Node) leave(failures []error, unsaved error) error {
 	if len(failures) == 0 {
 		if err := n.storage.MarkCleanStop(); err != nil {
 			failures = append(failures, err)
@@ -104,8 +105,8 @@ func (n *Node) leave(failures []error) error {
 		n.log.Warn("cannot unlock the data directory", "error", err)
 	}
 
-	if len(failures) > 0 {
-		return datadir.ExitDuring(datadir.ExitDrainFailed, "drain failed", errors.Join(failures...))
+	if err := errors.Join(append(failures, unsaved)...); err != nil {
+		return datadir.ExitDuring(datadir.ExitDrainFailed, "drain failed", err)
 	}
 
 	n.log.Info("stopped clean")

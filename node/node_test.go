@@ -450,7 +450,7 @@ func TestMarkerIsWrittenBeforeTheDirectoryIsUnlocked(t *testing.T) {
 		require.Error(t, err, "closed, and still locked")
 		require.NoFileExists(t, filepath.Join(cfg.Node.DataDir, cleanStopName))
 
-		require.NoError(t, n.leave(nil))
+		require.NoError(t, n.leave(nil, nil))
 		next := storage.New(cfg, storage.Host{}, n.log, nil)
 		require.NoError(t, next.Claim())
 		require.True(t, next.CleanStart)
