@@ -40,6 +40,7 @@ groups:
             {{- else if eq $kind "backup-failed" }}A backup has failed.
             {{- else if eq $kind "backup-forked" }}Another copy of this cluster is writing to the same backup location.
             {{- else if eq $kind "backup-gap" }}Part of the backup is missing, so some points in time cannot be restored.
+            {{- else if eq $kind "backup-left-over" }}Backups under another id of this cluster are never pruned.
             {{- else if eq $kind "backup-overdue" }}The scheduled backup is overdue.
             {{- else if eq $kind "backup-settings-differ" }}The nodes have different backup settings.
             {{- else if eq $kind "backup-unencrypted" }}Backups have stopped because the leader has no encryption key configured.

@@ -96,7 +96,22 @@ func (v *view) continuousBackupFindings(b apitype.ContinuousBackup) (all []apity
 			Command:     "penstock backup list --help",
 		}))
 	}
+
+	if len(leader.LeftOver) > 0 {
+		all = append(all, leftOverFinding(leader.LeftOver))
+	}
 	return all
+}
+
+func leftOverFinding(clusterIDs []string) apitype.Finding {
+	return backupLeftOver.of(apitype.Warning, apitype.Finding{
+		Title:       "The bucket has backups of this cluster under another id",
+		Cause:       "A restore or a recovery gives a cluster a new id, and backup.s3.prefix still has backups under " + strings.Join(clusterIDs, ", "),
+		Consequence: "This cluster never prunes them, so they keep payloads that it has erased. A restore needs --cluster-id.",
+		Remedy: "Verify this cluster's own backup, and make sure that no cluster with such an id is running. " +
+			"Then delete the objects under PREFIX/ID/, or move them out of the prefix.",
+		Command: "penstock backup list --help",
+	})
 }
 
 func (v *view) unencryptedFinding() apitype.Finding {

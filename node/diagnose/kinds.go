@@ -72,6 +72,7 @@ var (
 	backupBehind         = declare("backup-behind", ownProblem, "Recent changes have not reached the backup bucket.")
 	backupGap            = declare("backup-gap", ownProblem, "Part of the backup is missing, so some points in time cannot be restored.")
 	backupFailed         = declare("backup-failed", ownProblem, "A backup has failed.")
+	backupLeftOver       = declare("backup-left-over", ownProblem, "Backups under another id of this cluster are never pruned.")
 	backupOverdue        = declare("backup-overdue", ownProblem, "The scheduled backup is overdue.")
 
 	// What a node finds in its own metrics. See conditions.go.

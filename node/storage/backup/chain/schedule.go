@@ -45,6 +45,8 @@ type schedule struct {
 	foreign *upload   // see survey
 	anchor  *upload   // the newest full backup from which the saved moment is restored, or nil
 
+	leftOverSeen time.Time // when the bucket was last searched for left-over backups
+
 	requested    time.Time // the cluster's time of the latest StartAction
 	requestsRead time.Time // when the audit trail was searched for it
 }
@@ -102,6 +104,8 @@ func (s *schedule) step(ctx context.Context) error {
 			return err
 		}
 	}
+
+	s.forgetDeletedLeftOver(ctx)
 
 	// Prune first too, so that the parts of failed attempts go even if no full backup ever succeeds.
 	s.pruneOnce(ctx)
@@ -172,18 +176,14 @@ func (s *schedule) check(ctx context.Context) error {
 		return nil
 	}
 
-	// Without recipients, also look at the clusters that this one was restored from. They have the same key.
-	prefix := id + "/"
-	if len(s.cfg.EncryptTo) == 0 {
-		prefix = ""
-	}
-
+	// The listing includes the clusters that this one was restored from. They have the same key.
 	before := s.beginListing()
-	catalogs, err := List(ctx, s.connected(), prefix)
+	catalogs, err := List(ctx, s.connected(), "")
 	if err != nil {
 		return err
 	}
 	s.checked = time.Now()
+	s.noteLeftOver(catalogs, id, key)
 
 	catalog := &Catalog{ClusterID: id}
 	if i := slices.IndexFunc(catalogs, func(c *Catalog) bool { return c.ClusterID == id }); i >= 0 {

@@ -56,6 +56,8 @@ type State struct {
 	Fork Failure `json:"fork,omitzero"`
 	// Unencrypted is set while the leader uploads nothing, because it has no recipients and the bucket is encrypted.
 	Unencrypted bool `json:"unencrypted,omitempty"`
+	// LeftOver has the other cluster ids under which the leader has found backups of this cluster's events.
+	LeftOver []string `json:"left_over,omitempty"`
 }
 
 // State returns the state as of the last second.
@@ -73,6 +75,7 @@ func (u *Uploader) State() State {
 		GaveUp:       u.mu.gaveUp,
 		Fork:         u.mu.fork,
 		Unencrypted:  u.mu.unencrypted,
+		LeftOver:     u.mu.leftOver,
 	}
 	if f := cmp.Or(u.mu.failures[:]...); !f.began.IsZero() {
 		s.Failure = Failure{Since: now.Add(-time.Since(f.began)).UTC(), Error: f.text}

@@ -118,6 +118,9 @@ type Uploader struct {
 		// unencrypted is set if the last listing has shown encrypted backups to a node without recipients.
 		unencrypted bool
 
+		// leftOver is State.LeftOver. The slice is replaced, and never changed.
+		leftOver []string
+
 		fork         Failure // the latest upload of another history, by the last listing
 		sinceFull    int64   // bytes of log that the bucket has after its newest full backup
 		unsavedSince time.Time
@@ -185,6 +188,7 @@ func (u *Uploader) noteFollowing() {
 	u.mu.mayBePlain = false
 	u.mu.unencrypted = false
 	u.mu.fork = Failure{}
+	u.mu.leftOver = nil
 }
 
 // connected returns the store, or nil.
