@@ -37,7 +37,7 @@ func TestBackupsUnderAFormerIDAreReportedUntilSomebodyDeletesThem(t *testing.T) 
 				cfg.Node.DataDir = t.TempDir()
 				restoreOnto(t, cfg, nil, data)
 			} else {
-				_, err := storage.Recover(cfg, storage.RecoverOptions{Do: true})
+				_, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, BackupBucket: store})
 				require.NoError(t, err)
 			}
 

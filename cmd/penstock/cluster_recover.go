@@ -17,7 +17,7 @@ import (
 func (a *app) clusterRecoverCommand() *cobra.Command {
 	var reason string
 	var settings *settingFlags
-	var yes bool
+	var yes, ignoreBackup bool
 	var cutUnknown uint64
 	c := &cobra.Command{
 		Use:   "recover --config FILE",
@@ -28,6 +28,9 @@ Pass the configuration and flags of that node's "penstock server".
 
 Run it on the survivor with the longest log (compare "log LAST"). Then set cluster.seeds to this node and start it.
 The cluster gets a new id, so the other nodes must join again, with new ids and empty data directories.
+
+With backup.s3, the plan compares the disk with the backup, which needs the bucket's credentials. If the backup is newer,
+restore it instead. The command refuses to lose its entries, or to go on without the comparison, unless you add --ignore-backup.
 
 If only an older copy of a disk is left, such as a volume snapshot, recover it before you start a node on it, even in
 a cluster of one. Otherwise new events reuse the batch ids and sequence numbers of lost ones, and destinations
@@ -47,11 +50,12 @@ directory and add it again.`,
 
 			logger := slog.New(slog.NewTextHandler(a.stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 			report, err := storage.Recover(cfg, storage.RecoverOptions{
-				Do:         yes,
-				CutUnknown: cutUnknown,
-				Actor:      localActor(),
-				Reason:     reason,
-				Logger:     logger,
+				Do:           yes,
+				CutUnknown:   cutUnknown,
+				IgnoreBackup: ignoreBackup,
+				Actor:        localActor(),
+				Reason:       reason,
+				Logger:       logger,
 			})
 			if err != nil {
 				return err
@@ -69,6 +73,7 @@ directory and add it again.`,
 
 	settings = addSettingFlags(c, a.getenv("PENSTOCK_CONFIG"))
 	c.Flags().BoolVar(&yes, "yes", false, "apply the plan")
+	c.Flags().BoolVar(&ignoreBackup, "ignore-backup", false, "recover even if the backup in backup.s3 is newer than this disk, or can't be listed")
 	c.Flags().Uint64Var(&cutUnknown, "cut-unknown", 0, "index of an entry that no available version can read; it and all later entries are dropped")
 	c.Flags().StringVar(&reason, "reason", "", "reason to record in the report and the audit trail")
 	return c
@@ -85,17 +90,15 @@ func localActor() string {
 }
 
 func printRecovery(w io.Writer, r *storage.RecoverReport) {
-	// Operators choose a survivor and rewind consumers by this index, so it leaves out the entries that are cut off.
-	last := r.LastIndex
-	if r.CutAt > 0 {
-		last = min(last, r.CutAt-1)
-	}
-
 	row(w, "node:", fmt.Sprintf("%s of cluster %s %s", r.Node, r.Cluster, r.OldClusterID))
-	row(w, "log LAST:", fmt.Sprintf("%d (from %d, term %d)", last, r.FirstIndex, r.Term))
+	// Operators choose a survivor and rewind consumers by this index, so it leaves out the entries that are cut off.
+	row(w, "log LAST:", fmt.Sprintf("%d (from %d, term %d)", r.LastKept(), r.FirstIndex, r.Term))
 	row(w, "state:", fmt.Sprintf("%d, needed from %d on", r.State, r.Floor))
 	if u := r.Unknown; u != nil && u.Index != r.CutAt {
 		row(w, "unknown entry:", fmt.Sprintf("%d (%s): recover with the version that wrote it. If there is none: --cut-unknown %d", u.Index, u.Why, u.Index))
+	}
+	if r.Backup != nil {
+		row(w, "backup:", describeBackupCheck(*r.Backup))
 	}
 
 	row(w, "voters:", strings.Join(r.Voters, ", ")+" -> "+r.Node+" alone")
@@ -113,4 +116,16 @@ func printRecovery(w io.Writer, r *storage.RecoverReport) {
 			row(w, "damaged log:", r.DamagedLog+" (delete it when you no longer need it)")
 		}
 	}
+}
+
+func describeBackupCheck(c storage.BackupCheck) string {
+	switch {
+	case c.Error != "":
+		return "UNKNOWN, so a recovery needs --ignore-backup: " + c.Error
+	case c.Newer:
+		return fmt.Sprintf("NEWER than this disk, up to %s: restore it instead, or recover with --ignore-backup", c.Newest)
+	case c.Newest.Index == 0:
+		return "backup.s3 has none of this cluster"
+	}
+	return fmt.Sprintf("up to %s, which is not newer than this disk", c.Newest)
 }

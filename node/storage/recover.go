@@ -15,6 +15,7 @@ import (
 	"penstock/node/config"
 	"penstock/node/storage/backup"
 	"penstock/wal"
+	"penstock/wal/bucket"
 )
 
 // RecoverOptions control the recovery of a cluster from one node after the loss of its majority.
@@ -23,6 +24,10 @@ type RecoverOptions struct {
 	Do bool
 	// CutUnknown, if not 0, cuts the log at that index. It must be the first entry unknown to this version.
 	CutUnknown uint64
+	// IgnoreBackup recovers even if backup.s3 has entries that the log lacks, or cannot be listed.
+	IgnoreBackup bool
+	// BackupBucket takes the place of the store that backup.s3 names.
+	BackupBucket bucket.Store
 	// Actor and Reason go into the report, and into the audit trail once the node leads.
 	Actor, Reason string
 	Logger        *slog.Logger
@@ -34,10 +39,20 @@ type RecoverReport struct {
 	MayLose []string `json:"may_lose"`
 	Actor   string   `json:"actor"`
 	Reason  string   `json:"reason"`
+	// Backup is nil without backup.s3.
+	Backup *BackupCheck `json:"backup,omitempty"`
 	// DamagedLog is the new path of the damaged log, if the log was rewritten.
 	DamagedLog string `json:"damaged_log,omitempty"`
 	// Path is the path of the report's file. It is empty after a dry run.
 	Path string `json:"-"`
+}
+
+// LastKept returns the end of the log without the entries that the recovery cuts off.
+func (r *RecoverReport) LastKept() uint64 {
+	if r.CutAt > 0 {
+		return min(r.LastIndex, r.CutAt-1)
+	}
+	return r.LastIndex
 }
 
 // The report of a recovery stays in the data directory. A marker file with the suffix auditDue exists until the recovery
@@ -69,6 +84,7 @@ func Recover(cfg config.Config, opts RecoverOptions) (report *RecoverReport, err
 	}
 
 	report = &RecoverReport{Recovery: *plan, MayLose: plan.MayLose(), Actor: opts.Actor, Reason: opts.Reason}
+	report.Backup = s.checkBackup(report, opts.BackupBucket)
 	if !opts.Do {
 		return report, nil
 	}
@@ -76,6 +92,10 @@ func Recover(cfg config.Config, opts RecoverOptions) (report *RecoverReport, err
 	if plan.Unknown != nil && plan.CutAt != plan.Unknown.Index {
 		return report, OpenError("recover", unknownEntry(plan.Unknown))
 	}
+	if err := report.Backup.refusal(); err != nil && !opts.IgnoreBackup {
+		return report, err
+	}
+
 	err = s.RecoverFrom(report, s.RewriteLog)
 	return report, err
 }
