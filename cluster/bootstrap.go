@@ -1,21 +1,29 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"net"
 	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"penstock/cluster/peer"
 	"penstock/cluster/replica"
 	"penstock/cluster/uid"
 )
 
+// ObstacleInterval is the pause between two calls of Config.ObstacleToBootstrap.
+const ObstacleInterval = 10 * time.Second
+
 // findCluster finds the cluster of an empty node. It joins the cluster of any peer, or bootstraps a new one.
-func (j *joiner) findCluster(ours *hello, responses []helloResponse) error {
+func (j *joiner) findCluster(ctx context.Context, ours *hello, responses []helloResponse) error {
 	if j.cfg.Single {
+		if !j.mayBootstrap(ctx) {
+			return nil
+		}
 		return j.replica.Bootstrap([]string{ours.Self.VoterID()})
 	}
 
@@ -42,6 +50,11 @@ func (j *joiner) findCluster(ours *hello, responses []helloResponse) error {
 		return nil
 	}
 
+	// Every seed checks, so that each can tell the operator what to do.
+	if !j.mayBootstrap(ctx) {
+		return nil
+	}
+
 	// Only the seed with the lowest voter ID bootstraps. The others join it.
 	if first := peer.NameOf(members[0]); first != ours.Self.ID {
 		j.life.waitingFor(fmt.Sprintf("node %s to make the cluster", first))
@@ -49,6 +62,44 @@ func (j *joiner) findCluster(ours *hello, responses []helloResponse) error {
 	}
 
 	return j.replica.Bootstrap(members)
+}
+
+// obstacleCheck is the state of the calls of Config.ObstacleToBootstrap.
+type obstacleCheck struct {
+	running  chan string // receives the result of the call in progress; nil without one
+	result   string
+	finished time.Time // zero until the first call has returned
+}
+
+// mayBootstrap reports whether Config.ObstacleToBootstrap allows a new cluster, and otherwise says what the node waits for.
+// The calls run in the background, so that a slow one can't keep the node from joining a cluster that appears meanwhile.
+func (j *joiner) mayBootstrap(ctx context.Context) bool {
+	if j.cfg.ObstacleToBootstrap == nil {
+		return true
+	}
+
+	check := &j.obstacle
+	select {
+	case result := <-check.running:
+		*check = obstacleCheck{result: result, finished: time.Now()}
+	default:
+	}
+
+	if check.running == nil && time.Since(check.finished) >= ObstacleInterval {
+		running := make(chan string, 1)
+		check.running = running
+		go func() { running <- j.cfg.ObstacleToBootstrap(ctx) }()
+	}
+
+	switch {
+	case check.finished.IsZero():
+		j.life.waitingFor("the search for a backup of this cluster")
+	case check.result != "":
+		j.life.waitingFor(check.result)
+	default:
+		return true
+	}
+	return false
 }
 
 // bootstrapMembers returns the sorted voter ids of the seeds if all have responded and have the same seed list. Otherwise

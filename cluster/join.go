@@ -60,6 +60,7 @@ type joiner struct {
 	outdated   string // a peer's evidence that the directory is an old copy, until the voter id is renewed
 	removal    sync.Once
 	remembered replica.RememberedEnd
+	obstacle   obstacleCheck
 }
 
 // run exchanges rounds of hellos until ctx ends. An error from a round ends the process. Startup goes like this:
@@ -161,7 +162,7 @@ func (j *joiner) startUp(ctx context.Context, ours *hello, responses []helloResp
 	}
 
 	if ours.ClusterID.IsZero() {
-		if err := j.findCluster(ours, responses); err != nil {
+		if err := j.findCluster(ctx, ours, responses); err != nil {
 			return err
 		}
 		if ours = j.ourHello(); ours.ClusterID.IsZero() {

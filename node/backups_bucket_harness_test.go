@@ -195,8 +195,8 @@ func startBackedUp(t *testing.T, cfg config.Config, backups *memoryBucket) expos
 	return e
 }
 
-// startThreeBackedUp starts a cluster with the channel "orders". change adjusts the settings of the node with a number.
-func startThreeBackedUp(t *testing.T, backups *memoryBucket, change func(int, *config.Config)) (nodes []exposed) {
+// runThreeOnBucket starts three empty nodes, and does not wait for them. change adjusts the settings of the node with a number.
+func runThreeOnBucket(t *testing.T, backups *memoryBucket, change func(int, *config.Config)) (nodes []exposed) {
 	configs := []config.Config{single(t), single(t), single(t)}
 	for i, cfg := range configs {
 		cfg = withBackupBucket(cfg)
@@ -206,6 +206,12 @@ func startThreeBackedUp(t *testing.T, backups *memoryBucket, change func(int, *c
 		change(i, &cfg)
 		nodes = append(nodes, runOnBuckets(t, cfg, backups, nil))
 	}
+	return nodes
+}
+
+// startThreeBackedUp is runThreeOnBucket, and then waits for a backup with the channel "orders".
+func startThreeBackedUp(t *testing.T, backups *memoryBucket, change func(int, *config.Config)) []exposed {
+	nodes := runThreeOnBucket(t, backups, change)
 	for _, e := range nodes {
 		e.until(func() bool { return e.node.ready() == nil })
 	}

@@ -90,7 +90,11 @@ func TestBucketBackupIsEncryptedAndIdleClustersUploadNothing(t *testing.T) {
 			e.sendSaved(1, "MARKED")
 			require.Equal(t, !encrypted, store.contains("MARKED"))
 			time.Sleep(2 * time.Minute)
-			for _, data := range store.clone().objects {
+			for key, data := range store.clone().objects {
+				if strings.Contains(key, "/name/") {
+					require.Empty(t, data)
+					continue
+				}
 				require.Equal(t, encrypted, bytes.HasPrefix(data, []byte("age-encryption.org/v1\n")))
 			}
 			if _, _, err := store.fetch(t.Context(), chain.Request{}); encrypted {
@@ -244,12 +248,19 @@ func TestBucketOutageHoldsEntriesOnlyForALimitedTime(t *testing.T) {
 	})
 }
 
+// stoppedWithoutBackup returns a node that has formed its cluster. An empty one would wait for an unreachable bucket.
+func stoppedWithoutBackup(t *testing.T) config.Config {
+	e := restartOn(t, single(t), newMemoryBucket())
+	e.end()
+	return e.cfg
+}
+
 func TestBucketThatIsAwayAtTheStartCountsAsNoBackup(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		store := newMemoryBucket()
 		store.inject(func(context.Context, string) error { return bucket.ErrRejected })
-		e := runOnBuckets(t, withBackupBucket(single(t)), store, nil)
+		e := runOnBuckets(t, withBackupBucket(stoppedWithoutBackup(t)), store, nil)
 		e.until(func() bool { return e.node.ready() == nil })
 		time.Sleep(2 * time.Minute)
 		require.True(t, math.IsInf(e.unsavedSeconds(), 1))
@@ -291,7 +302,9 @@ func TestBucketPruningKeepsThePromisedHistoryAndOtherClusters(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		store := newUncutBucket()
-		earlier := startBackedUp(t, single(t), store)
+		other := single(t)
+		other.Cluster.Name = "other"
+		earlier := startBackedUp(t, other, store)
 		earlierID := earlier.node.cluster.Status().ClusterID
 		earlier.end()
 		earlierKeys := store.keys(earlierID)
@@ -768,7 +781,7 @@ func TestBackupFailureFromBeforeTheFirstLeaderIsNotDatedBack(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newMemoryBucket()
 		store.inject(func(context.Context, string) error { return bucket.ErrRejected })
-		e := runOnBuckets(t, withBackupBucket(single(t)), store, nil)
+		e := runOnBuckets(t, withBackupBucket(stoppedWithoutBackup(t)), store, nil)
 		e.until(func() bool { return e.node.ready() == nil })
 		e.putChannel("orders")
 		time.Sleep(10 * time.Second)

@@ -27,7 +27,9 @@ func metricsOf(t *testing.T) []described {
 	t.Helper()
 	cfg := single(t)
 	cfg.Backup.S3.Bucket = "backups"
-	n, err := open(t.Context(), cfg, quiet(t).withDefaults(cfg))
+	opts := quiet(t)
+	opts.Host.BackupBucket = newMemoryBucket()
+	n, err := open(t.Context(), cfg, opts.withDefaults(cfg))
 	require.NoError(t, err)
 	bucket.NewMetrics(n.registry)
 	n.registry.MustRegister(listen.Limit(nil, listen.Limits{}).Metrics()...) // Run registers them, with the HTTP port

@@ -95,6 +95,14 @@ func (s *startup) standBy(h bucket.Head) {
 	s.epoch = h.Epoch
 }
 
+// waitFor reports an obstacle that only the operator can remove.
+func (s *startup) waitFor(obstacle string) {
+	s.part.Store(nil)
+	s.node.port.starting.Store(false) // there is no point in holding a webhook
+	s.api.SetObstacle(obstacle)
+	s.node.log.Info("waiting", "for", obstacle)
+}
+
 // stop ends the background work. The port stays open.
 func (s *startup) stop() {
 	s.cancel()

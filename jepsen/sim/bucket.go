@@ -176,9 +176,10 @@ func (c bucketClient) noteListed(key string) {
 	}
 
 	// A cluster that catches up after an outage first uploads entries that the clone has too, so they reveal nothing.
+	// Neither does the object with the cluster's name.
 	var base, end uint64
 	_, err := fmt.Sscanf(path.Base(key), "%d-%d", &base, &end)
-	hasOnlySharedEntries := err == nil && end <= clone.sharedUpTo
+	hasOnlySharedEntries := strings.Contains(key, "/name/") || (err == nil && end <= clone.sharedUpTo)
 	clone.sawCluster = clone.sawCluster || !hasOnlySharedEntries
 }
 

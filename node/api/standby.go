@@ -23,6 +23,7 @@ type Standby struct {
 	openMetrics bool
 	metrics     http.Handler
 	opening     atomic.Pointer[string] // the part of the node that is being opened
+	obstacle    atomic.Pointer[string] // what keeps the node from opening that part
 	waiting     atomic.Pointer[string] // says which node this one waits for; nil until it has caught up
 }
 
@@ -40,8 +41,12 @@ func NewStandby(nodeID string, auth *access.Authorizer, openMetrics bool, metric
 // itself as a standby until SetActiveNode is called.
 func (s *Standby) SetOpening(part string) {
 	s.opening.Store(&part)
+	s.obstacle.Store(nil)
 	s.waiting.Store(nil)
 }
+
+// SetObstacle says what the node is waiting for, until it opens its next part. Every client may read the text.
+func (s *Standby) SetObstacle(text string) { s.obstacle.Store(&text) }
 
 // SetActiveNode names the active node in the responses to viewers. own means that it has this node's name and address, so
 // it is an earlier process of this node.
@@ -86,6 +91,9 @@ func (s *Standby) rejection(r *http.Request, kind, title string) *problem {
 	p := newProblem(http.StatusServiceUnavailable, kind, title, "this node is starting")
 	if part := s.opening.Load(); part != nil {
 		p.Detail += "; it is opening its " + *part
+	}
+	if obstacle := s.obstacle.Load(); obstacle != nil {
+		p.Detail = "waiting for " + *obstacle
 	}
 	if waiting := s.waiting.Load(); waiting != nil {
 		p.Standby = s.nodeID

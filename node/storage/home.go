@@ -34,10 +34,11 @@ type Home interface {
 	Close(closeCluster func() error) error
 }
 
-// NewHome returns the Home that wal.storage names. Only the Home in a bucket calls standby, as bucket.Config.Waiting.
-func NewHome(s *Storage, metrics prometheus.Registerer, standby func(bucket.Head)) Home {
+// NewHome returns the Home that wal.storage names. Only the Home in a bucket calls standby, as bucket.Config.Waiting,
+// and waiting, with what keeps it from starting a new log.
+func NewHome(s *Storage, metrics prometheus.Registerer, standby func(bucket.Head), waiting func(obstacle string)) Home {
 	if s.cfg.WAL.Storage == config.StorageS3 {
-		return &inBucket{local: s, metrics: metrics, standby: standby}
+		return &inBucket{local: s, metrics: metrics, standby: standby, waiting: waiting}
 	}
 	return onDisks{local: s, metrics: metrics}
 }

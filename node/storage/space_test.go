@@ -79,7 +79,7 @@ func TestACheckpointLeavesTheLogItsSpace(t *testing.T) {
 	mount.SmallDisk(t, dir, 96)
 	fatal := func(code int, err error) { t.Errorf("fatal, exit code %d: %v", code, err) }
 	s := New(cfg, Host{}, slog.New(slog.DiscardHandler), fatal)
-	_, err := NewHome(s, prometheus.NewRegistry(), nil).Open(t.Context())
+	_, err := NewHome(s, prometheus.NewRegistry(), nil, nil).Open(t.Context())
 	require.NoError(t, err)
 	remember(t, s.Machine, 400_000)
 	unsaved := s.Machine.Unsaved()

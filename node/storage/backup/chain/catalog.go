@@ -178,6 +178,7 @@ type Catalog struct {
 	ClusterID string
 	fulls     []*upload // by their last index
 	logs      []*upload // by their base
+	nameKeys  []string  // see nameKey; only List sets them
 }
 
 func (c *Catalog) uploads() []*upload { return slices.Concat(c.fulls, c.logs) }
@@ -215,6 +216,7 @@ func (c *Catalog) newest() (latest Moment) {
 // It ignores all other objects.
 func List(ctx context.Context, store bucket.Store, idPrefix string) ([]*Catalog, error) {
 	uploads := map[uploadName]*upload{}
+	nameKeys := map[string][]string{} // by cluster id
 	page := ""
 	for {
 		var objects []bucket.Listed
@@ -229,6 +231,9 @@ func List(ctx context.Context, store bucket.Store, idPrefix string) ([]*Catalog,
 
 		for _, object := range objects {
 			addObject(uploads, object)
+			if id, _, isName := strings.Cut(object.Key, nameDirectory); isName {
+				nameKeys[id] = append(nameKeys[id], object.Key)
+			}
 		}
 		if next == "" {
 			break
@@ -243,7 +248,7 @@ func List(ctx context.Context, store bucket.Store, idPrefix string) ([]*Catalog,
 		slices.SortFunc(u.parts, func(a, b part) int { return cmp.Compare(a.number, b.number) })
 		c := catalogs[u.cluster]
 		if c == nil {
-			c = &Catalog{ClusterID: u.cluster}
+			c = &Catalog{ClusterID: u.cluster, nameKeys: nameKeys[u.cluster]}
 			catalogs[u.cluster] = c
 		}
 		if u.end.ClusterTime().After(newest[u.cluster].ClusterTime()) {

@@ -45,6 +45,7 @@ type schedule struct {
 	foreign *upload   // see survey
 	anchor  *upload   // the newest full backup from which the saved moment is restored, or nil
 
+	missingName  string    // the nameKey that the bucket lacks, or ""
 	leftOverSeen time.Time // when the bucket was last searched for left-over backups
 
 	requested    time.Time // the cluster's time of the latest StartAction
@@ -144,11 +145,11 @@ func (s *schedule) tryFull(ctx context.Context) error {
 	return err
 }
 
-// pruneOnce prunes once for each listing.
+// pruneOnce prunes once for each listing. It also writes a missing name, whose failure must not stop the backup either.
 func (s *schedule) pruneOnce(ctx context.Context) {
 	if !s.pruned {
 		s.pruned = true
-		s.noteResult(ctx, pruneTask, s.prune(ctx))
+		s.noteResult(ctx, pruneTask, errors.Join(s.putName(ctx), s.prune(ctx)))
 	}
 }
 
@@ -189,6 +190,7 @@ func (s *schedule) check(ctx context.Context) error {
 	if i := slices.IndexFunc(catalogs, func(c *Catalog) bool { return c.ClusterID == id }); i >= 0 {
 		catalog = catalogs[i]
 	}
+	s.noteName(catalog)
 	catalog, ignored := catalog.authentic(key)
 	if len(ignored) > 0 {
 		s.deps.Logger.Warn("the bucket of the backup has objects that this cluster did not write", "objects", len(ignored), "first", ignored[0])

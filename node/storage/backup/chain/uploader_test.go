@@ -307,7 +307,7 @@ func TestUploaderWithoutSizesPutsASmallLogIntoOneObject(t *testing.T) {
 		h.step()
 		h.traffic(5)
 		h.uploadLog()
-		require.Len(t, h.store.objects, 2, "the full backup and the log")
+		require.Len(t, h.store.objects, 3, "the full backup, the log and the name")
 	})
 }
 
