@@ -18,6 +18,9 @@ type SendOptions struct {
 	// Source and Partition with Offset commit a source offset in the same entry.
 	Source, Partition string
 	Offset            *apitype.SourceOffset
+	// Previous is the offset at which this request's part of the input begins. After a restore, it tells the cluster whether
+	// Offset would skip lost events. You can leave it out if Offset.Record counts exactly the events that you send.
+	Previous *apitype.SourceOffset
 	// Detail asks for the position of each event.
 	Detail bool
 	// Header is added to the request (ce-*, Penstock-Source, Penstock-Type).
@@ -42,6 +45,9 @@ func (c *Client) Send(ctx context.Context, channel string, body []byte, contentT
 	}
 	if o.ContentEncoding != "" {
 		h.Set("Content-Encoding", o.ContentEncoding)
+	}
+	if o.Previous != nil {
+		h.Set(apitype.PreviousOffsetHeader, o.Previous.String())
 	}
 
 	q := url.Values{}
@@ -102,6 +108,13 @@ func (c *Client) Offsets(ctx context.Context, channel string) ([]apitype.Offset,
 	var out apitype.OffsetList
 	err := c.read(ctx, path("channels", channel, "offsets"), nil, &out)
 	return out.Offsets, err
+}
+
+// ReleaseOffsets lets offsets that are held back after a restore or a recovery follow their producer's next request.
+func (c *Client) ReleaseOffsets(ctx context.Context, channel string, r apitype.OffsetReleaseRequest) (apitype.OffsetRelease, error) {
+	var out apitype.OffsetRelease
+	err := c.change(ctx, http.MethodPost, path("channels", channel, "offsets", "release"), nil, r, &out)
+	return out, err
 }
 
 // PublishOffsets waits until the leader has brought the offsets table up to date.

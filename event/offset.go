@@ -36,6 +36,11 @@ func (o SourceOffset) Merge(p SourceOffset) SourceOffset {
 	}
 }
 
+// IsAheadOf reports whether either number of o is larger than that of p.
+func (o SourceOffset) IsAheadOf(p SourceOffset) bool {
+	return o.Position > p.Position || o.Record > p.Record
+}
+
 // Append appends the 24 bytes.
 func (o SourceOffset) Append(dst []byte) []byte {
 	dst = binary.LittleEndian.AppendUint64(dst, o.Position)

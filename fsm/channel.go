@@ -29,6 +29,7 @@ type channel struct {
 	dedupUse dedupCount
 	carried  carried
 	offsets  map[offsetID]*offset
+	guards   map[offsetID]offsetGuard
 	retired  []LedgerRow // of removed emitters, oldest first
 	restore  Restore
 
@@ -54,6 +55,7 @@ func newChannel(index uint64) *channel {
 	return &channel{
 		index:          index,
 		offsets:        map[offsetID]*offset{},
+		guards:         map[offsetID]offsetGuard{},
 		dedup:          newDedup(),
 		rowSpec:        rowKey(tableChannel, index),
 		rowTally:       rowKey(tableTally, index),

@@ -43,6 +43,8 @@ var commands = [command.LastKind + 1]commandDef{
 	command.KindPurgeEvents:    {rule: apply((*state).purgeEvents), needs: feature{level: secondLevel, name: "purges by key or id"}},
 	command.KindPreserve:       {rule: apply((*state).preserve), routine: true, erases: true, needs: feature{level: secondLevel, name: "preserved history"}},
 	command.KindCheckedPut:     {rule: apply((*state).putChecked), needs: feature{level: secondLevel, name: "checked starts"}},
+	command.KindOffsetGuard:    {rule: apply((*state).guardOffsets), needs: feature{level: secondLevel, name: "guarded offsets"}},
+	command.KindOffsetRelease:  {rule: apply((*state).releaseOffsets), needs: feature{level: secondLevel, name: "releases of offsets"}},
 }
 
 // commandDef says how the state machine treats one kind of command.

@@ -51,7 +51,7 @@
 //	Applying entries    machine, state, commands, check, signals
 //	Channels            channel, active, restore
 //	Accepting events    request, rejects, dedup, dedupindex, dedupbound
-//	Sources             offsets, sources, gap
+//	Sources             offsets, offsetguard, sources, gap
 //	Finding events      points, entries, history
 //	Delivering          emitter, batches, ids, routing, owners, outcomes, resolved, queues, delayed, purge
 //	Failures, replays   retries, stuck, letters, closedletters, replay, job, move

@@ -11,10 +11,11 @@ const (
 	rowCluster = string(rune(tableMeta)) + "cluster"
 	rowCreated = string(rune(tableMeta)) + "created"
 	rowFeature = string(rune(tableMeta)) + "feature"
+	rowGuard   = string(rune(tableMeta)) + "guard"
 	rowUpgrade = string(rune(tableMeta)) + "upgrade"
 )
 
-var metaRows = []string{rowClock, rowCluster, rowCreated, rowFeature, rowUpgrade}
+var metaRows = []string{rowClock, rowCluster, rowCreated, rowFeature, rowGuard, rowUpgrade}
 
 // cluster holds the values from ClusterInit.
 type cluster struct {
@@ -44,6 +45,7 @@ func (s *state) initCluster(c command.ClusterInit) command.PlainResult {
 //	"cluster"  set b, id [16], key [32], name s
 //	"created"  last creation index n
 //	"feature"  level n
+//	"guard"    the stamp until which unknown offsets are guarded z; only after an OffsetGuard
 //	"upgrade"  index n; only if events were accepted before level 2
 func appendMeta(dst []byte, s *state, id rowID) ([]byte, bool) {
 	switch id.row {
@@ -53,6 +55,8 @@ func appendMeta(dst []byte, s *state, id rowID) ([]byte, bool) {
 		return wire.AppendUint(dst, s.created), true
 	case rowFeature:
 		return wire.AppendUint(dst, s.feature), true
+	case rowGuard:
+		return wire.AppendInt(dst, s.newOffsetsGuardedUntil), s.newOffsetsGuardedUntil != 0
 	case rowUpgrade:
 		return wire.AppendUint(dst, s.upgradeIndex), s.upgradeIndex != 0
 	}
@@ -71,6 +75,10 @@ func readMeta(s *state, id rowID, r *wire.Reader) {
 		s.created = r.Uint()
 	case rowFeature:
 		s.feature = r.Uint()
+	case rowGuard:
+		if s.newOffsetsGuardedUntil = r.Int(); s.newOffsetsGuardedUntil == 0 {
+			r.Fail("a guard until stamp 0")
+		}
 	case rowUpgrade:
 		if s.upgradeIndex = r.Uint(); s.upgradeIndex == 0 {
 			r.Fail("an upgrade at index 0")

@@ -25,6 +25,7 @@ import (
 //
 // Invariant: an offset never decreases (I7). Merging takes the maximum of each field, so a late or repeated request
 // cannot move it back. sources_rules.go sets the start offsets of a new source, and deletes the offsets of a removed one.
+// After a restore or a recovery, offsetguard.go decides whether a producer's offset is merged.
 
 // offsetID names one source offset of a channel.
 type offsetID struct{ source, partition string }
@@ -43,7 +44,7 @@ func (s *state) mergeOffset(c *channel, o *event.Offset) {
 	id := offsetID{o.Source, o.Partition}
 	have := c.offsets[id]
 	if have == nil {
-		have = &offset{value: o.SourceOffset, row: offsetRow(c.index, id)}
+		have = &offset{value: o.SourceOffset, row: offsetRow(tableOffset, c.index, id)}
 		c.offsets[id] = have
 	}
 
@@ -64,8 +65,8 @@ func (c *channel) offsetsOf(source string) (all []command.PartitionOffset) {
 	return all
 }
 
-func offsetRow(channelIndex uint64, id offsetID) string {
-	b := binary.BigEndian.AppendUint64([]byte{byte(tableOffset)}, channelIndex)
+func offsetRow(t table, channelIndex uint64, id offsetID) string {
+	b := binary.BigEndian.AppendUint64([]byte{byte(t)}, channelIndex)
 	return string(wire.AppendString(wire.AppendString(b, id.source), id.partition))
 }
 

@@ -179,7 +179,7 @@ func (s *state) takeRequest(c *channel, req *event.Request, res *command.Request
 	}
 
 	if o := req.Header().Offset; o != nil {
-		s.mergeOffset(c, o)
+		s.commitProducerOffset(c, o, req.Len())
 	}
 	s.markDirty(c.rowTally)
 }

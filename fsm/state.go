@@ -58,6 +58,8 @@ type state struct {
 
 	changes []period // oldest first
 
+	newOffsetsGuardedUntil int64 // a stamp, or 0; see offsetguard.go
+
 	dedupBound uint64     // bytes that the ids of all channels may take
 	remembered dedupTotal // follows from the rows
 	crowded    []*channel // scratch of fitDedup: channels that exceeded max_keys in this entry

@@ -51,6 +51,7 @@ const (
 	tableFormerDefaults   table = 37
 	tablePreserved        table = 38
 	tableLeftOut          table = 39
+	tableOffsetGuards     table = 40
 
 	tableEnd table = iota + 1 // one more than the lines above
 )
@@ -98,6 +99,7 @@ var tables = [tableEnd]tableDef{
 	tableFormerDefaults:   perChannel("former-defaults", appendFormerDefaults, readFormerDefaults, markChannelRowDirty),
 	tablePreserved:        perChannel("preserved", appendPreserved, readPreserved, markPreservedDirty),
 	tableLeftOut:          perEmitter("left-out", appendLeftOut, readLeftOut, markLeftOutDirty),
+	tableOffsetGuards:     perChannel("offset-guards", appendOffsetGuard, readOffsetGuard, markOffsetGuardsDirty),
 }
 
 // tableDef connects a table to the state. Build it with global, perChannel or perEmitter.

@@ -22,6 +22,7 @@ import (
 	"penstock/internal/testkit/sqsclient"
 	"penstock/internal/testkit/systems"
 	"penstock/node/config"
+	"penstock/node/storage"
 )
 
 // The times within which status names an incident, and is clear after it.
@@ -211,6 +212,22 @@ var troubles = []trouble{
 		kind:     "node-silent",
 		severity: apitype.Critical,
 		says:     []string{"n2"},
+	},
+	{
+		name: "a producer goes on after a recovery",
+		begin: func(p *pilot) {
+			p.nodes[0].stop()
+			_, err := storage.Recover(p.nodes[0].cfg, storage.RecoverOptions{Do: true})
+			require.NoError(p.t, err)
+			p.startNode(0)
+			p.awaitReady(0)
+			p.must("POST /v1/channels/orders/events?source=till&offset=900:9", `{"cents":1}`)
+		},
+		fix:      func(p *pilot) { p.must("POST /v1/channels/orders/offsets/release", `{"source":"till"}`) },
+		within:   failureNamedWithin,
+		kind:     "offsets-held",
+		severity: apitype.Warning,
+		says:     []string{"till", "900:9"},
 	},
 	{
 		name:  "a node keeps the pin of an upgrade",

@@ -77,6 +77,21 @@ type OffsetList struct {
 	Offsets []Offset `json:"offsets"`
 }
 
+// PreviousOffsetHeader says at which source offset a request's part of the input begins. It is a header, so that older nodes ignore it.
+const PreviousOffsetHeader = "Penstock-Previous-Offset"
+
+// OffsetReleaseRequest lets offsets move again that are held back after a restore or a recovery.
+type OffsetReleaseRequest struct {
+	Source    string  `json:"source"`
+	Partition *string `json:"partition,omitempty"` // absent for all of the source's partitions, including future ones
+	Reason    string  `json:"reason,omitempty"`
+}
+
+// OffsetRelease says how many offsets will follow their producer's next request.
+type OffsetRelease struct {
+	Released int `json:"released"`
+}
+
 // PublishRequest asks the leader to bring the offsets table up to date now.
 type PublishRequest struct {
 	All      bool `json:"all,omitempty"`       // also write the offsets that seem up to date

@@ -18,8 +18,8 @@ import (
 )
 
 func (a *app) offsetsCommand() *cobra.Command {
-	c := group(&cobra.Command{Use: "offsets", Short: "Publish source offsets to DynamoDB, or export them"})
-	c.AddCommand(a.offsetsPublishCommand(), a.offsetsExportCommand())
+	c := group(&cobra.Command{Use: "offsets", Short: "Release source offsets after a restore, publish them to DynamoDB, or export them"})
+	c.AddCommand(a.offsetsReleaseCommand(), a.offsetsPublishCommand(), a.offsetsExportCommand())
 	return c
 }
 

@@ -127,7 +127,9 @@ func samples() map[string]Command {
 			Cancel:    Cancel{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, SpecVersion: 3, Deadline: 99, Seqs: []uint64{5, 299}, DedupKey: id},
 			Originals: []Original{{Copy: 299, Seq: 200}, {Copy: 299, Seq: 2}},
 		},
-		"checked-put": CheckedPut{Put: ChannelPut{Spec: []byte(`{"name":"orders"}`), IfVersion: 300, Discard: true}},
+		"offset-guard":   OffsetGuard{At: 1 << 60},
+		"offset-release": OffsetRelease{Channel: "orders", Source: "app", Partition: "p", WholeSource: true},
+		"checked-put":    CheckedPut{Put: ChannelPut{Spec: []byte(`{"name":"orders"}`), IfVersion: 300, Discard: true}},
 		"preserve": Preserve{ChannelIndex: 3, From: 10, To: 400, Parts: []PreservedPart{
 			{Position: event.Position{Index: 12, Ordinal: 2}, Stamp: 1 << 60, Body: []byte("first")},
 			{Position: event.Position{Index: 300}, Stamp: 1<<60 + 5, Body: []byte("second")},

@@ -46,6 +46,8 @@ const (
 	KindPurgeEvents    Kind = 37
 	KindPreserve       Kind = 38
 	KindCheckedPut     Kind = 39
+	KindOffsetGuard    Kind = 40
+	KindOffsetRelease  Kind = 41
 
 	LastKind Kind = iota // the number of lines above
 )
@@ -94,6 +96,8 @@ var kinds = [LastKind + 1]struct {
 	KindPurgeEvents:    {"purge-events", decodePurgeEvents},
 	KindPreserve:       {"preserve", decodePreserve},
 	KindCheckedPut:     {"checked-put", decodeCheckedPut},
+	KindOffsetGuard:    {"offset-guard", decodeOffsetGuard},
+	KindOffsetRelease:  {"offset-release", decodeOffsetRelease},
 }
 
 // String returns the name used in docs/internals/format/command.md.

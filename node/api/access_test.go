@@ -137,6 +137,7 @@ var mayDo = map[string]string{
 	"POST /v1/emitters/{channel}/{emitter}/resume":            "operator",
 	"POST /v1/sources/{channel}/{source}/pause":               "operator",
 	"POST /v1/sources/{channel}/{source}/resume":              "operator",
+	"POST /v1/channels/{channel}/offsets/release":             "operator",
 	"POST /v1/sources/{channel}/{source}/skip":                "operator",
 	"POST /v1/sources/{channel}/{source}/retry":               "operator",
 	"POST /v1/emitters/{channel}/{emitter}/move":              "operator",

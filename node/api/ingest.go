@@ -67,7 +67,7 @@ func encodeCounts(r *apitype.SendResult) []byte {
 
 // accept parses and commits the events.
 func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Request, request *ingest.Request) (*apitype.SendResult, *problem) {
-	offset, err := offsetOf(r)
+	progress, err := progressOf(r)
 	if err != nil {
 		return nil, badRequest(err.Error()).notCommitted()
 	}
@@ -83,7 +83,7 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 		return nil, a.uploadProblem(w, err)
 	}
 
-	receipt, err := request.Accept(ctx, ch, offset, func(defaults event.Defaults) ([]event.Event, error) {
+	receipt, err := request.Accept(ctx, ch, progress, func(defaults event.Defaults) ([]event.Event, error) {
 		events, err := upload.Parse(defaults, ingest.NewID)
 
 		// Add the trace context now, so that its copies are charged to the request.
@@ -192,6 +192,26 @@ func detail(result ingest.Receipt) []apitype.SentEvent {
 		out[i].DuplicateOf, out[i].Conflict = &original, true
 	}
 	return out
+}
+
+// progressOf parses the request's offset, and the header that says where the request begins.
+func progressOf(r *http.Request) (ingest.Progress, error) {
+	offset, err := offsetOf(r)
+	header := r.Header.Get(apitype.PreviousOffsetHeader)
+	if err != nil || header == "" {
+		return ingest.Progress{Offset: offset}, err
+	}
+
+	previous, err := event.ParseSourceOffset(header)
+	switch {
+	case err != nil:
+		return ingest.Progress{}, fmt.Errorf("%s: %w", apitype.PreviousOffsetHeader, err)
+	case offset == nil:
+		return ingest.Progress{}, fmt.Errorf("%s requires offset=POSITION:RECORD[:closed]", apitype.PreviousOffsetHeader)
+	case previous.IsAheadOf(offset.SourceOffset):
+		return ingest.Progress{}, fmt.Errorf("%s: got %s, want at most the offset %s", apitype.PreviousOffsetHeader, previous, offset.SourceOffset)
+	}
+	return ingest.Progress{Offset: offset, Previous: &previous}, nil
 }
 
 // offsetOf parses ?source=S&partition=P&offset=POSITION:RECORD[:closed]. It returns nil if there is no offset.

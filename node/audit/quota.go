@@ -79,8 +79,10 @@ func (h holding) fits(allowance usage, next *fsm.AuditRecord) bool {
 // AdminAction reports whether only an admin, or a node that repairs the cluster, may perform the action.
 func AdminAction(action string) bool {
 	switch subject, _, _ := strings.Cut(action, "."); subject {
-	case "channel", "connector", "offsets":
+	case "channel", "connector":
 		return true
+	case "offsets":
+		return action != "offsets.release"
 	case "cluster":
 		return action != "cluster.dedup"
 	}

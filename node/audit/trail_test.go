@@ -138,6 +138,7 @@ func TestOnlyTheActionsOfAnAdminMayUseTheAdminsReserve(t *testing.T) {
 	for action, want := range map[string]bool{
 		"channel.delete": true, "connector.check": true, "offsets.publish": true, "cluster.remove": true,
 		"cluster.dedup": false, "dlq.replay": false, "emitter.pause": false, "source.skip": false, "job.start": false,
+		"offsets.release": false,
 	} {
 		require.Equal(t, want, byAdmin(&fsm.AuditRecord{Action: action}), action)
 		require.False(t, byAdmin(&fsm.AuditRecord{Action: action, Result: fsm.AuditRejected}), action)

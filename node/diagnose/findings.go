@@ -36,6 +36,7 @@ func (v *view) findings(nodes []apitype.Node, emitters []emitter, sources []apit
 	all = append(all, v.stateFindings()...)
 	all = append(all, v.seedFindings()...)
 	all = append(all, v.restoreFindings()...)
+	all = append(all, v.heldOffsetFindings()...)
 	all = append(all, v.bypassFindings()...)
 	all = append(all, v.schemaFindings()...)
 	all = append(all, v.secretFindings()...)

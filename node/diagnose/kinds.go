@@ -43,6 +43,7 @@ var (
 	channelRejecting  = declare("channel-rejecting", problemIngest, "All requests to the channel are being rejected.")
 	schemaMisread     = declare("schema-misread", ownProblem, "A stored schema refers to a file that it does not contain.")
 	channelUnknown    = declare("channel-unknown", ownProblem, "A producer is sending events to a channel that does not exist.")
+	offsetsHeld       = declare("offsets-held", ownProblem, "A producer has not resent the events that a restore or a recovery may have lost.")
 
 	// Emitters and sources.
 	emitterBlocked      = declare("emitter-blocked", problemDelivery, "The emitter is blocked inside Penstock, and delivers nothing.")

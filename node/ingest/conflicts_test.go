@@ -47,7 +47,7 @@ func produce(t *testing.T, s *Service, ch fsm.ChannelInfo, texts ...string) Rece
 	request := enter(t, s)
 	defer func() { request.Leave(); *request = Request{} }()
 
-	receipt, err := request.Accept(t.Context(), ch, nil, parsed(versions(texts...)))
+	receipt, err := request.Accept(t.Context(), ch, Progress{}, parsed(versions(texts...)))
 	require.NoError(t, err)
 	return receipt
 }
@@ -76,7 +76,7 @@ func TestARequestOfConflictsAloneIsStillRejected(t *testing.T) {
 	s, bed, ch := atLevel2(t)
 	produce(t, s, ch, "a=1")
 
-	_, err := enter(t, s).Accept(t.Context(), ch, nil, parsed(versions("a=2")))
+	_, err := enter(t, s).Accept(t.Context(), ch, Progress{}, parsed(versions("a=2")))
 	require.Equal(t, ReusedID, ReasonOf(err), err)
 	require.Equal(t, []int{2, 1, 1}, counts(produce(t, s, bed.Put(orders), "a=2", "b=1")), "the rejected one was not stored")
 }
@@ -101,12 +101,12 @@ func TestNoOffsetMovesUntilAConflictIsStored(t *testing.T) {
 	produce(t, s, ch, "a=1")
 
 	offset := &event.Offset{Source: "file", SourceOffset: event.SourceOffset{Position: 7}}
-	_, err := enter(t, s).Accept(t.Context(), ch, offset, parsed(versions("a=2")))
+	_, err := enter(t, s).Accept(t.Context(), ch, Progress{Offset: offset}, parsed(versions("a=2")))
 	require.Error(t, err, "the channel can't remember the conflict")
 	_, moved := bed.Machine.Offset(ch.Name, "file", "")
 	require.False(t, moved)
 
-	got, err := enter(t, s).Accept(t.Context(), bed.Put(orders), offset, parsed(versions("a=2")))
+	got, err := enter(t, s).Accept(t.Context(), bed.Put(orders), Progress{Offset: offset}, parsed(versions("a=2")))
 	require.NoError(t, err)
 	require.Equal(t, []int{1, 1, 1}, counts(got))
 }

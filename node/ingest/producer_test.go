@@ -35,10 +35,10 @@ func TestARequestIsSkippedOnlyIfItHasNoEventsAndMovesNoPartOfAnOffset(t *testing
 		"a new source":        {offsetAt("t", "p", 5, 5, false), nil, true},
 	} {
 		s, bed, ch := newService(t)
-		first, err := s.accept(t.Context(), ch, offsetAt("s", "p", 5, 5, false), nil)
+		first, err := s.accept(t.Context(), ch, Progress{Offset: offsetAt("s", "p", 5, 5, false)}, nil)
 		require.NoError(t, err)
 
-		got, err := s.accept(t.Context(), ch, c.offset, c.events)
+		got, err := s.accept(t.Context(), ch, Progress{Offset: c.offset}, c.events)
 		require.NoError(t, err, name)
 		require.Equal(t, bed.Applied(), got.Index, name)
 		require.Equal(t, c.proposed, got.Index > first.Index, name)
@@ -74,11 +74,11 @@ func TestALaggingNodeDoesNotConfirmAnOffsetThatIsGone(t *testing.T) {
 	} {
 		s, bed, ch := newService(t)
 		offset := offsetAt("s", "p", 5, 5, false)
-		_, err := s.accept(t.Context(), ch, offset, nil)
+		_, err := s.accept(t.Context(), ch, Progress{Offset: offset}, nil)
 		require.NoError(t, err)
 
 		s.deps.Cluster = lagging{bed, func() { c.change(bed) }}
-		_, err = s.accept(t.Context(), ch, offset, nil)
+		_, err = s.accept(t.Context(), ch, Progress{Offset: offset}, nil)
 		require.Equal(t, c.want, ReasonOf(err), "%s: %v", name, err)
 	}
 }
@@ -98,15 +98,15 @@ func TestAProducerGetsNoReceiptForARequestThatTheStateMachineRejects(t *testing.
 	c.Sources, c.Dedup = []spec.Source{{Name: "in", Plugin: spec.Plugin{Name: "p"}}}, spec.Dedup{MaxKeys: 1, OnFull: spec.OnFullReject}
 	ch := bed.Put(c)
 
-	_, err := s.accept(t.Context(), ch, offsetAt("in", "p", 1, 1, false), oneEvent)
+	_, err := s.accept(t.Context(), ch, Progress{Offset: offsetAt("in", "p", 1, 1, false)}, oneEvent)
 	require.Equal(t, OffsetOwned, ReasonOf(err), err)
 
 	bed.Send(c.Name, "first")
-	_, err = s.accept(t.Context(), ch, nil, oneEvent)
+	_, err = s.accept(t.Context(), ch, Progress{}, oneEvent)
 	require.Equal(t, DedupFull, ReasonOf(err), err)
 
 	bed.Commit(command.ChannelDelete{Name: c.Name, Discard: true})
-	_, err = s.accept(t.Context(), ch, nil, oneEvent)
+	_, err = s.accept(t.Context(), ch, Progress{}, oneEvent)
 	require.Equal(t, NoChannel, ReasonOf(err), err)
 	require.Zero(t, s.inFlight.all)
 }
@@ -130,13 +130,13 @@ func TestARequestThatIsCheckedAgainKeepsItsOffsetAndGetsTheNewIDs(t *testing.T) 
 	}}
 	offset := offsetAt("s", "p", 5, 5, false)
 
-	first, err := enter(t, s).Accept(t.Context(), old, offset, parsed(events))
+	first, err := enter(t, s).Accept(t.Context(), old, Progress{Offset: offset}, parsed(events))
 	require.NoError(t, err)
 	require.False(t, first.Events[0].ServerID)
 	stored, _ := bed.Machine.Offset(c.Name, "s", "p")
 	require.Equal(t, offset.SourceOffset, stored)
 
-	again, err := s.accept(t.Context(), now, nil, events)
+	again, err := s.accept(t.Context(), now, Progress{}, events)
 	require.NoError(t, err)
 	require.EqualValues(t, 1, again.Duplicates)
 }
@@ -145,7 +145,7 @@ func TestAProposalWithoutAResultIsNotRetriedAndGivesItsCapacityBack(t *testing.T
 	s, bed, ch := newService(t)
 	before := bed.Applied()
 	bed.AfterPropose = func([]byte) error { return errors.New("lost") }
-	_, err := s.accept(t.Context(), ch, nil, oneEvent)
+	_, err := s.accept(t.Context(), ch, Progress{}, oneEvent)
 	require.Equal(t, NoResult, ReasonOf(err))
 	require.Equal(t, before+1, bed.Applied())
 	require.Zero(t, s.inFlight.all)
@@ -165,7 +165,7 @@ func TestAFullDiskOrLogStopsProducersAndSources(t *testing.T) {
 		s, _, ch := newService(t)
 		s.deps.Log = stats
 
-		_, err := s.accept(t.Context(), ch, nil, oneEvent)
+		_, err := s.accept(t.Context(), ch, Progress{}, oneEvent)
 		require.Equal(t, full, ReasonOf(err) == StorageFull, "%+v", stats)
 		_, err = s.EncodeRecords(t.Context(), nil, ch, oneEvent, new(Conflicts))
 		require.Equal(t, full, ReasonOf(err) == StorageFull, "%+v", stats)
@@ -196,7 +196,7 @@ func TestASourcesInvalidRecordCommitsAsPoisonWhereAProducersIsRejected(t *testin
 	ch := bed.Put(c)
 	records := []event.Event{oneEvent[0], {ID: "b", Source: "/s", Type: "other"}}
 
-	_, err := s.accept(t.Context(), ch, nil, records)
+	_, err := s.accept(t.Context(), ch, Progress{}, records)
 	require.Equal(t, Invalid, ReasonOf(err))
 
 	cmd, err := s.EncodeRecords(t.Context(), command.EncodeRequest(nil), ch, records, new(Conflicts))
@@ -212,17 +212,17 @@ func TestARequestThatCannotBeCheckedOrEncodedSaysWhyAndCommitsNothing(t *testing
 	before, broken := bed.Applied(), ch
 	broken.Spec.Schema = spec.RawJSON(`{"type":7}`)
 
-	_, err := s.accept(t.Context(), broken, nil, oneEvent)
+	_, err := s.accept(t.Context(), broken, Progress{}, oneEvent)
 	require.Equal(t, BadSchema, ReasonOf(err), err)
 	_, err = s.EncodeRecords(t.Context(), nil, broken, oneEvent, new(Conflicts))
 	require.Equal(t, BadSchema, ReasonOf(err), err)
 
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, err = s.accept(ended, ch, nil, oneEvent)
+	_, err = s.accept(ended, ch, Progress{}, oneEvent)
 	require.Equal(t, OutOfTime, ReasonOf(err), err)
 
-	_, err = s.accept(t.Context(), ch, offsetAt("s", string(make([]byte, event.MaxOffsetNameBytes+1)), 1, 1, false), oneEvent)
+	_, err = s.accept(t.Context(), ch, Progress{Offset: offsetAt("s", string(make([]byte, event.MaxOffsetNameBytes+1)), 1, 1, false)}, oneEvent)
 	require.Equal(t, Unencodable, ReasonOf(err), err)
 
 	require.Equal(t, before, bed.Applied())

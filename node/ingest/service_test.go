@@ -56,7 +56,7 @@ func TestOnlyProposalsWithAnUnknownOutcomeCountAsUnknown(t *testing.T) {
 		bed.BeforePropose = func(context.Context, []byte) error { return cause }
 		request, err := s.Enter(t.Context(), Producer{Access: open})
 		require.NoError(t, err)
-		_, err = request.Accept(t.Context(), ch, nil, parsed(oneEvent))
+		_, err = request.Accept(t.Context(), ch, Progress{}, parsed(oneEvent))
 		request.Leave()
 		require.Equal(t, NoResult, ReasonOf(err))
 		require.ErrorIs(t, err, cause)
@@ -76,7 +76,7 @@ func TestAReusedIDCountsOnceAsARejectedEvent(t *testing.T) {
 		defer request.Leave()
 
 		events := []event.Event{{ID: "a", Source: "/s", Type: "t", Data: []byte(data), DataKind: event.DataJSON}}
-		_, err = request.Accept(t.Context(), ch, nil, parsed(events))
+		_, err = request.Accept(t.Context(), ch, Progress{}, parsed(events))
 		return err
 	}
 
@@ -90,9 +90,9 @@ func TestAReusedIDCountsOnceAsARejectedEvent(t *testing.T) {
 
 func TestAcceptReportsDuplicates(t *testing.T) {
 	s, _, ch := newService(t)
-	first, err := s.accept(t.Context(), ch, nil, oneEvent)
+	first, err := s.accept(t.Context(), ch, Progress{}, oneEvent)
 	require.NoError(t, err)
-	again, err := s.accept(t.Context(), ch, nil, oneEvent)
+	again, err := s.accept(t.Context(), ch, Progress{}, oneEvent)
 	require.NoError(t, err)
 	require.Equal(t, command.OK, again.Status)
 	require.EqualValues(t, 1, first.Accepted)

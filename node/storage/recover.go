@@ -162,7 +162,7 @@ func (s *Storage) RecoverFrom(report *RecoverReport, rewrite func(found rescue.R
 
 	// New events reuse the positions of lost ones, but must not reuse their batch ids. Stamp 0 keeps the time.
 	cfg.FirstEntry = func(id uid.ID) []byte {
-		return command.AppendEntry(nil, 0, [][]byte{InitCommand(id, s.cfg.Cluster.Name)})
+		return command.AppendEntry(nil, 0, append([][]byte{InitCommand(id, s.cfg.Cluster.Name)}, s.offsetGuard()...))
 	}
 	cfg.Rewrite = func(found rescue.Recovery, last uint64) (_ replica.Log, err error) {
 		fresh, err = rewrite(found, last)

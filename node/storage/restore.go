@@ -85,7 +85,7 @@ func (s *Storage) restore(r *archive.Reader, opts backup.RestoreOptions, target 
 		}
 		s.Machine.Fork(id)
 		report.NewClusterID = id.String()
-		first, report.Paused = backup.FirstEntry(s.Machine, r.Header, opts)
+		first, report.Paused = backup.FirstEntry(s.Machine, r.Header, opts, s.offsetGuard()...)
 		return first, nil
 	}
 

@@ -116,10 +116,10 @@ func TestEveryCommandAndMethodNeedsItsRole(t *testing.T) {
 		got[senders] = append(got[senders], method)
 	}
 	require.Equal(t, map[string][]string{
-		"":                      {"restore-begin", "restore-request", "unlisted"}, // a restore needs two roles
+		"":                      {"restore-begin", "restore-request", "offset-guard", "unlisted"}, // a restore needs two roles
 		"producer":              {"request"},
 		"viewer operator admin": {"node.history"},
-		"operator":              {"emitter-pause", "job-start", "job-control", "gap-decision", "job-start-with", "dlq.replay", "emitter.retry", "emitter.test"},
+		"operator":              {"emitter-pause", "job-start", "job-control", "gap-decision", "job-start-with", "offset-release", "dlq.replay", "emitter.retry", "emitter.test"},
 		"admin":                 {"channel-put", "channel-delete", "checked-put", "cluster.member", "inbound.secrets"},
 		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-request", "source-forget", "verdicts", "removed-nodes", "source-gap", "job-move", "cancel", "job-steps", "withdraw", "preserve", "cluster.log-read", "cluster.snapshot-read", "history.offer", "history.extent", "node.report", "node.hashes", "emitter.reach"},
 		"operator admin":        {"dedup-bound", "purge", "purge-events"},

@@ -43,6 +43,8 @@ func (c *Checker) channelsOfCommand(encoded []byte) []string {
 		return c.state.JobChannels(job.JobStart)
 	case command.GapDecision:
 		return c.channelOf(delivery.EmitterRef{EmitterIndex: cmd.Source})
+	case command.OffsetRelease:
+		return []string{cmd.Channel}
 	case command.EmitterPause:
 		return c.channelOf(cmd.EmitterRef)
 	case command.Purge:

@@ -41,12 +41,16 @@ var commands = map[command.Kind]policy{
 	command.KindJobControl:    {roles: operator, channels: (*Checker).channelsOfCommand},
 	command.KindEmitterPause:  {roles: operator, channels: (*Checker).channelsOfCommand},
 	command.KindGapDecision:   {roles: operator, channels: (*Checker).channelsOfCommand},
+	command.KindOffsetRelease: {roles: operator, channels: (*Checker).channelsOfCommand},
 	command.KindPurge:         {roles: staff, channels: (*Checker).channelsOfCommand},
 	command.KindPurgeEvents:   {roles: staff, channels: (*Checker).channelsOfCommand},
 
 	// A restore writes events, so checkRestore requires the role producer as well.
 	command.KindRestoreBegin:   {roles: admin},
 	command.KindRestoreRequest: {roles: admin},
+
+	// A restore or a recovery writes it into the log offline.
+	command.KindOffsetGuard: {},
 
 	// Removing a member moves its emitters first.
 	command.KindAssign:   {roles: admin, nodes: true},

@@ -125,6 +125,7 @@ operations:
       query partition: {description: The partition that offset belongs to., maxLength: 256}
       query offset: {description: "POSITION:RECORD[:closed], committed with the events. It needs source.", pattern: '^[0-9]{1,20}:[0-9]{1,20}(:closed)?$'}
       query detail: {description: Return the position of each event.}
+      header Penstock-Previous-Offset: {description: "POSITION:RECORD at which this request begins. After a restore, it shows whether offset would skip lost events.", pattern: '^[0-9]{1,20}:[0-9]{1,20}(:closed)?$'}
       header Idempotency-Key: {description: "Gives plain events the ids KEY/0, KEY/1 and so on, so that a retry is safe.", maxLength: 255, example: order-17}
       header Penstock-Key: {description: The order key of plain events., maxLength: 4096}
       header Penstock-Source: {description: The source of plain events., maxLength: 4096}
@@ -268,6 +269,7 @@ operations:
     summary: Show one source offset
     parameters:
       path source: {description: The source that the producer has named., minLength: 1, maxLength: 256, example: erp}
+  POST /v1/channels/{channel}/offsets/release: {id: releaseOffsets, tag: sources, summary: Let held-back offsets move again, statuses: [409]}
   POST /v1/offsets/publish: {id: publishOffsets, tag: sources, summary: Bring the offsets table up to date, statuses: [409]}
   POST /v1/sources/{channel}/{source}/pause: {id: pauseSource, tag: sources, summary: Stop reading from a source, statuses: [409]}
   POST /v1/sources/{channel}/{source}/resume: {id: resumeSource, tag: sources, summary: End the pause of a source, statuses: [409]}

@@ -68,8 +68,8 @@ type RestoreOptions struct {
 // FirstEntry returns the entry that starts a restored cluster. It takes the emitters from their old owners, pauses
 // them, and records the restore in the audit trail. paused lists the emitters that were running, as CHANNEL/EMITTER.
 // Sources are treated in the same way, so that the restored cluster takes no records away from the old one.
-func FirstEntry(m *fsm.Machine, h archive.Header, opts RestoreOptions) (entry []byte, paused []string) {
-	var commands [][]byte
+// The entry begins with the encoded commands that the caller passes.
+func FirstEntry(m *fsm.Machine, h archive.Header, opts RestoreOptions, commands ...[]byte) (entry []byte, paused []string) {
 	add := func(c command.Command) { commands = append(commands, command.Encode(c)) }
 
 	id := [16]byte(uuid.New())

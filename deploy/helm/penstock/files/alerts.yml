@@ -89,6 +89,7 @@ groups:
             {{- else if eq $kind "nonvoter-behind" }}A non-voting member's copy of the log is more than a minute behind.
             {{- else if eq $kind "offsets-behind" }}The offsets table is not being updated.
             {{- else if eq $kind "offsets-conflict" }}The leader has stopped writing to the offsets table because of a conflict.
+            {{- else if eq $kind "offsets-held" }}A producer has not resent the events that a restore or a recovery may have lost.
             {{- else if eq $kind "often-received" }}Workers keep receiving the same message without deleting it.
             {{- else if eq $kind "outcomes-changed" }}The share of requests or deliveries with a bad outcome has risen markedly.
             {{- else if eq $kind "panic" }}A request handler or a delivery attempt has panicked, which is a bug in Penstock.
