@@ -10,13 +10,19 @@ import (
 	"penstock/client/apitype"
 )
 
-// A restore or a recovery can take the cluster back to before lines that it had acknowledged. The cluster keeps the larger of two
-// offsets, so this run's next request would move the offset past those lines, and no later run would send them. The cluster can't
-// tell that from an input with a gap, so the feed reads its offset before every attempt.
+// A restore or a recovery can take the cluster back to before lines that it had acknowledged. Only a new run can send them again,
+// so the feed reads its offset before every attempt, and stops if that has gone back. The read is linearizable, and is compared
+// only with what the cluster has confirmed. So neither a lagging node, a change of leader nor an unknown outcome looks like a loss.
 //
-// The read is linearizable, and is compared only with what the cluster has confirmed. So neither a lagging node, a change of leader
-// nor an unknown outcome looks like a loss. A whole restore could still fit between the read and the request, for example while the
-// client waits for an address that is down, which is one reason why the manual has operators stop such producers.
+// A whole restore can still fit between the read and the request. The cluster then holds the offset back, because the request says
+// where it begins, and the next read stops the feed.
+
+// previous returns the offset at which the request that ends at end begins. The cluster can't work that out from the events,
+// because the offset counts lines, which may be blank, skipped, part of an event or several events.
+func (f *Feed) previous(end apitype.SourceOffset) *apitype.SourceOffset {
+	// An input without a fingerprint may have been replaced by one with fewer lines.
+	return &apitype.SourceOffset{Position: f.confirmed.Position, Record: min(f.confirmed.Record, end.Record)}
+}
 
 // wentBackError means that the cluster has lost lines that it had acknowledged.
 type wentBackError struct {
@@ -61,7 +67,7 @@ func (f *Feed) commit(ctx context.Context, send func() error) error {
 
 // checkOffset fails if the source's offset is below the one that the cluster has confirmed.
 func (f *Feed) checkOffset(ctx context.Context) error {
-	if f.cfg.Source == "" || f.confirmed == 0 || f.cfg.DryRun {
+	if f.cfg.Source == "" || f.confirmed.Position == 0 || f.cfg.DryRun {
 		return nil
 	}
 
@@ -69,8 +75,8 @@ func (f *Feed) checkOffset(ctx context.Context) error {
 	if err != nil {
 		return &uncheckedError{err}
 	}
-	if at.Position < f.confirmed {
-		return &wentBackError{source: f.cfg.Source, from: f.confirmed, to: at.Position}
+	if at.Position < f.confirmed.Position {
+		return &wentBackError{source: f.cfg.Source, from: f.confirmed.Position, to: at.Position}
 	}
 	return nil
 }

@@ -151,6 +151,37 @@ func TestFeedRetriesTheCheckOfItsOffsetAsLongAsARequest(t *testing.T) {
 	}
 }
 
+// recordedSends is a cluster that notes the options of each request.
+type recordedSends struct {
+	*cluster
+	sent []client.SendOptions
+}
+
+func (c *recordedSends) Send(ctx context.Context, channel string, body []byte, contentType string, o client.SendOptions) (apitype.SendResult, error) {
+	c.sent = append(c.sent, o)
+	return c.cluster.Send(ctx, channel, body, contentType, o)
+}
+
+// Otherwise a restored cluster would take blank and skipped lines for lost events, and hold the offset back in every run.
+func TestEachRequestBeginsAtTheOffsetOfTheOneBefore(t *testing.T) {
+	c := &recordedSends{cluster: &cluster{}}
+	cfg := Config{Source: "app", MaxEvents: 1, Skip: func(*LineError) {}}
+	for _, text := range []string{"\n\n1\n", "\n\n1\n\noops\n2\n\n3\n"} {
+		require.NoError(t, New(cfg, c).Stream(ctx, "stdin", strings.NewReader(text)))
+	}
+	require.Len(t, c.accepted, 3)
+
+	var reached apitype.SourceOffset
+	for _, o := range c.sent {
+		if strings.HasSuffix(o.Partition, fingerprintSuffix) {
+			require.Equal(t, &apitype.SourceOffset{}, o.Previous)
+			continue
+		}
+		require.Equal(t, &reached, o.Previous)
+		reached = *o.Offset
+	}
+}
+
 func TestFeedWithoutASourceReadsNoOffset(t *testing.T) {
 	reads := failingReads{&cluster{}, func() error { return problem(403) }}
 	require.NoError(t, New(Config{MaxEvents: 1}, reads).Stream(ctx, "stdin", strings.NewReader("1\n2\n")))
