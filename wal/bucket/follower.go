@@ -78,6 +78,12 @@ func (f *Follower) shed(ctx context.Context, h Head) error {
 		return nil
 	}
 
+	// The replica is the last good copy if the bucket is damaged, so it goes only after every pack has been read once.
+	if err := f.eachPack(ctx, c.packsAfter(c.Snapshot.Base), func([]Entry) error { return nil }); err != nil {
+		f.bucket.logger.Warn("cannot read the log from the bucket again, so the local copy keeps its old payloads", "error", err)
+		return context.Cause(ctx)
+	}
+
 	f.bucket.logger.Info("reading the log from the bucket again, to erase old payloads from the local copy", "first", c.Snapshot.Base+1)
 	f.at, f.epoch = Mark{}, 0
 	return f.restore(ctx, c)
@@ -222,7 +228,11 @@ func (f *Follower) readCatalog(ctx context.Context, h Head) error {
 		}
 	}
 
-	needed := c.packsAfter(last)
+	return f.eachPack(ctx, c.packsAfter(last), f.deliver)
+}
+
+// eachPack downloads and decodes packs, and calls visit with the entries of each.
+func (f *Follower) eachPack(ctx context.Context, needed []part, visit func([]Entry) error) error {
 	packs := f.bucket.fetchParts(ctx, needed)
 	defer packs.close()
 
@@ -231,7 +241,7 @@ func (f *Follower) readCatalog(ctx context.Context, h Head) error {
 		if err != nil {
 			return required(err)
 		}
-		if err := f.deliver(s.entries); err != nil {
+		if err := visit(s.entries); err != nil {
 			return err
 		}
 	}

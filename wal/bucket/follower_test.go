@@ -312,3 +312,25 @@ func TestAFollowerReadsTheLogAgainOnlyIfThatRidsItOfTheUnwantedEntries(t *testin
 		})
 	}
 }
+
+func TestAFollowerKeepsItsCopyIfTheBucketCouldNotReplaceIt(t *testing.T) {
+	simulate(t, func(t *testing.T, o *objects) {
+		active := newActiveNode(t, o)
+		standby := newProcess(t, o)
+		active.writeEntries(5)
+		time.Sleep(2 * heartbeatInterval) // A heartbeat announces the entries.
+		_, err := standby.follower.CatchUp(t.Context())
+		require.NoError(t, err)
+
+		require.NoError(t, active.collect(t.Context(), snapshotUpTo(2)))
+		pack := o.keys("pack/")[0]
+		o.mu.Lock()
+		o.data[pack] = []byte("damaged")
+		o.mu.Unlock()
+
+		standby.follower.Shed(2)
+		_, err = standby.follower.CatchUp(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, active.entries, standby.entries)
+	})
+}
