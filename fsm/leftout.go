@@ -13,7 +13,8 @@ import (
 // because a restore can undo the purge. The whole batch would come back under an id that the destination already knows, and
 // the destination would drop the restored events with it.
 //
-// The new id depends only on which events are left out, so repeating the purge after the restore duplicates nothing.
+// The new id depends only on which events are left out, so it needs no random value. If the restored cluster sends the whole
+// batch, the destination gets its other events twice.
 
 // leaveOut notes that a purge takes an event from a batch that was never sent.
 func (s *state) leaveOut(e *emitter, seq uint64) {

@@ -297,6 +297,25 @@ func TestAPurgeGivesABatchThatWasNeverSentANewIDOnce(t *testing.T) {
 	})
 }
 
+// The state can still show a batch as retrying although it and the next one have arrived, if their outcomes were lost.
+func TestAPurgeKeepsTheIDOfAWaitingBatchThatAnEarlierProcessMayHaveSent(t *testing.T) {
+	withMailer(t, 1, "total", inPairs, func(t *testing.T, m *mailer) {
+		explainedID := func() string {
+			return ask[apitype.Explained](m.nodes[0], "GET /v1/events/r4", "").Events[0].Deliveries[1].BatchID
+		}
+
+		m.status.Store(http.StatusServiceUnavailable)
+		m.post("r1", "r2", "p3", "r4")
+		m.pause()
+		m.restart(0)
+
+		before := explainedID()
+		require.NotEmpty(t, before)
+		m.requirePurge(params{"type": "p"}, 1, 0)
+		require.Equal(t, before, explainedID())
+	})
+}
+
 func TestAPurgeByAgeTakesOnlyWhatWasCounted(t *testing.T) {
 	withMailer(t, 1, "none", `"types":["p"],`, func(t *testing.T, m *mailer) {
 		m.pause()

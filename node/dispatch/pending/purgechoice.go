@@ -124,8 +124,10 @@ func (p *purgeStep) decide(batch *examinedBatch, chosen *purgeChoice) {
 	// The state of feature level 1 would go on naming a parked batch after its discarded event.
 	parked := stuck.State == fsm.StateParked && p.deps.Machine.PurgesEvents()
 	shrinks := batch.others > 0 && slices.ContainsFunc(batch.selected, func(e selectedEvent) bool { return e.inBatch })
-	unsent := shrinks && !p.mayHaveBeenSent(batch, waits)
-	staysWhole := shrinks && !parked && !unsent
+	staysWhole := shrinks && !parked && p.mayHaveBeenSent(batch, waits)
+
+	// Waiting is not proof enough for a new id, because the stuck batch may have arrived without its outcome being committed.
+	unsent := shrinks && !p.mayHaveBeenSent(batch, false)
 
 	for _, e := range batch.selected {
 		if e.inBatch && staysWhole {
