@@ -29,8 +29,9 @@ var rollbacks = map[string]func(*testing.T, config.Config){
 		e.putChannel("orders")
 		e.end()
 
-		_, err := storage.Recover(cfg, storage.RecoverOptions{Do: true})
+		report, err := storage.Recover(cfg, storage.RecoverOptions{Do: true})
 		require.NoError(t, err)
+		require.Equal(t, cfg.Cluster.MaxFeatureLevel == 0, report.RaisesLevel)
 	},
 }
 

@@ -100,6 +100,9 @@ func printRecovery(w io.Writer, r *storage.RecoverReport) {
 	if r.Backup != nil {
 		row(w, "backup:", describeBackupCheck(*r.Backup))
 	}
+	if r.RaisesLevel {
+		row(w, "feature level:", "rises to 2, which 0.3.0 can't open; to prevent that, run this command with PENSTOCK_CLUSTER_MAX_FEATURE_LEVEL=1")
+	}
 
 	row(w, "voters:", strings.Join(r.Voters, ", ")+" -> "+r.Node+" alone")
 	for _, p := range r.Others {

@@ -41,6 +41,8 @@ type RecoverReport struct {
 	Reason  string   `json:"reason"`
 	// Backup is nil without backup.s3.
 	Backup *BackupCheck `json:"backup,omitempty"`
+	// RaisesLevel means that the last release can't open the data directory afterwards.
+	RaisesLevel bool `json:"raises_level,omitempty"`
 	// DamagedLog is the new path of the damaged log, if the log was rewritten.
 	DamagedLog string `json:"damaged_log,omitempty"`
 	// Path is the path of the report's file. It is empty after a dry run.
@@ -85,6 +87,7 @@ func Recover(cfg config.Config, opts RecoverOptions) (report *RecoverReport, err
 
 	report = &RecoverReport{Recovery: *plan, MayLose: plan.MayLose(), Actor: opts.Actor, Reason: opts.Reason}
 	report.Backup = s.checkBackup(report, opts.BackupBucket)
+	report.RaisesLevel = s.guardRaisesLevel()
 	if !opts.Do {
 		return report, nil
 	}
