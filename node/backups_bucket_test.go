@@ -133,7 +133,7 @@ func TestBucketRestoreAfterDamageFailsClearlyOrHasTheRightHash(t *testing.T) {
 			other.Backup.EncryptTo = cfg.Backup.EncryptTo
 			startBackedUp(t, other, foreign).sendSaved(1, "foreign")
 
-			keys := whole.keys("")
+			keys := slices.Concat(whole.keys("/full/"), whole.keys("/log/"))
 			damages := map[string]func(objects map[string][]byte, key, next string){
 				"delete":   func(o map[string][]byte, key, _ string) { delete(o, key) },
 				"truncate": func(o map[string][]byte, key, _ string) { o[key] = o[key][:len(o[key])-1] },
@@ -245,6 +245,9 @@ func TestBucketOutageHoldsEntriesOnlyForALimitedTime(t *testing.T) {
 		time.Sleep(holdForBackup + 5*time.Second)
 		e.until(func() bool { return e.node.wal.Stats().First > saved.Index+1 })
 		require.Contains(t, e.backupFinding("backup-behind").Consequence, "no longer keep")
+
+		store.inject(nil)
+		e.untilSaved()
 	})
 }
 
