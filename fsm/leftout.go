@@ -26,7 +26,7 @@ func (s *state) leaveOut(e *emitter, seq uint64) {
 // BatchIDAfterPurges returns the id under which a batch is sent, given the positions of its ends. That is BatchID, unless the
 // batch has events that are left out:
 //
-//	SHA-256("penstock purged batch 1" | BatchID as hex | { seq - first seq u64le, ascending }), first 16 bytes as hex
+//	SHA-256("penstock compaction purged 1" | BatchID as hex | { seq - first seq u64le, ascending }), first 16 bytes as hex
 func (m *Machine) BatchIDAfterPurges(ref delivery.EmitterRef, b Batch, first, last event.Position) string {
 	m.mu.RLock()
 	cluster := m.mu.clusterAt(last.Index)
@@ -37,7 +37,7 @@ func (m *Machine) BatchIDAfterPurges(ref delivery.EmitterRef, b Batch, first, la
 	if len(leftOut) == 0 {
 		return whole
 	}
-	id := hashID("penstock purged batch 1", []byte(whole), leftOut...)
+	id := hashID("penstock compaction purged 1", []byte(whole), leftOut...)
 	return hex.EncodeToString(id[:])
 }
 

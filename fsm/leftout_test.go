@@ -84,5 +84,5 @@ func TestGoldenSnapshotWithAPurgedBatchRestoresForEver(t *testing.T) {
 	r.purgeUnsent(e, 2, 5)
 
 	m := goldenSnapshot(t, "snapshot-left-out.bin", r.m)
-	require.Equal(t, "599dc958e1a97a66e77f472ec630de50", idOfFive(m, e))
+	require.Equal(t, "7e49e928ee0d97fb5f633b70e9e97244", idOfFive(m, e))
 }
