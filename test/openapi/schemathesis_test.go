@@ -28,6 +28,7 @@ import (
 var cannotSucceed = []string{
 	"replaceMember",      // It needs a member that has lost its disk.
 	"transferLeadership", // It needs a second voter.
+	"releaseOffsets",     // It needs a cluster that was restored or recovered.
 	"restoreEvents",      // Its events are in the binary format of the log, which no generator produces.
 }
 
