@@ -27,7 +27,8 @@ var (
 // checkSpaces rejects an unquoted key or value with a false space where the author will have meant a real one. A schema
 // would silently ignore such a key.
 func checkSpaces(n *yaml.Node) error {
-	if n.Style != 0 {
+	// Aliases can bring a value here very often, so ASCII skips the pattern.
+	if n.Style != 0 || utf8.RuneCountInString(n.Value) == len(n.Value) {
 		return nil
 	}
 
