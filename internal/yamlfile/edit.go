@@ -56,7 +56,7 @@ func Edit(file []byte, change func(root *yaml.Node) error) (edited []byte, err e
 	return WithLineEndingsOf(file, slices.Concat(before, body, after)), nil
 }
 
-var lineBreak = regexp.MustCompile(`\r\n?`)
+var lineBreak = regexp.MustCompile(`\r\n?|\n`)
 
 // WithLineEndingsOf converts a text with Unix line endings to CRLF, if the file uses that.
 func WithLineEndingsOf(file, text []byte) []byte {

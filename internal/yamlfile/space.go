@@ -20,8 +20,6 @@ var (
 	// Inside a text, such as a French sentence, a no-break space is meant.
 	falseSpaceInScalar = regexp.MustCompile(`^` + spacedSyntax + `?` + falseSpace + `|` + falseSpace + `$`)
 	falseSpaceInLine   = regexp.MustCompile(`^[ \t]*(?:- +)*(?:` + spacedSyntax + ` *)?` + falseSpace)
-
-	lineEnd = regexp.MustCompile(`\r\n?|\n`)
 )
 
 // checkSpaces rejects an unquoted key or value with a false space where the author will have meant a real one. A schema
@@ -41,7 +39,7 @@ func checkSpaces(n *yaml.Node) error {
 
 // nameCharacter replaces a syntax error that a tab, a code fence or a false space has caused, because the library names none.
 func nameCharacter(text []byte, syntax *Error) *Error {
-	lines := lineEnd.Split(string(text), syntax.Line+1)
+	lines := lineBreak.Split(string(text), syntax.Line+1)
 	if len(lines) < syntax.Line {
 		return syntax
 	}
