@@ -44,16 +44,11 @@ func (c *Cluster) openCalendar(t *leaderTerm, change calendar.Change) bool {
 		return true
 	}
 
-	for {
-		entry := c.buildEntry([][]byte{c.cfg.CalendarCommand(change)})
-		if await(t.ctx, t.raft.Apply(entry, enqueueTimeout)) == nil {
-			c.logCalendar()
-			return true
-		}
-		if !loop.Sleep(t.ctx, 20*time.Millisecond) {
-			return false
-		}
+	if !c.commitBeforeReady(t, c.cfg.CalendarCommand(change)) {
+		return false
 	}
+	c.logCalendar()
+	return true
 }
 
 // keepCalendar makes the calendar follow the wall clocks until the term ends.

@@ -227,7 +227,7 @@ func (c *Cluster) lead(t *leaderTerm) {
 	t.commits.run(t.ctx, why)
 }
 
-// prepare passes the barrier, sets the clock and the calendar, and proposes the first entry of a new cluster. It
+// prepare passes the barrier, sets the clock and the calendar, proposes the first entry of a new cluster, and begins a timeline. It
 // reports whether the term is ready for proposals. It ends the process if a leadership transfer hangs or the clock
 // cannot be saved.
 func (c *Cluster) prepare(t *leaderTerm) bool {
@@ -262,7 +262,35 @@ func (c *Cluster) prepare(t *leaderTerm) bool {
 		return false
 	}
 
-	return c.proposeInit(t) && c.openCalendar(t, change)
+	return c.proposeInit(t) && c.openCalendar(t, change) && c.openTimeline(t)
+}
+
+// openTimeline gives the events of this term ids of their own, because a leader can't know whether its disk has gone back. It
+// reports false if the term ends first.
+func (c *Cluster) openTimeline(t *leaderTerm) bool {
+	if c.cfg.TimelineCommand == nil {
+		return true
+	}
+
+	// A wrong clock on this node alone must not raise the base of all later timelines.
+	comparison, _ := c.clock.compare(t.raft) // A leader always has the time.
+	wall, agreed := comparison.Agreed()
+	if !agreed {
+		wall = comparison.Own
+	}
+
+	command := c.cfg.TimelineCommand(wall)
+	return command == nil || c.commitBeforeReady(t, command)
+}
+
+// commitBeforeReady commits a command while the term accepts no proposals yet. It reports false if the term ends first.
+func (c *Cluster) commitBeforeReady(t *leaderTerm, command []byte) bool {
+	for await(t.ctx, t.raft.Apply(c.buildEntry([][]byte{command}), enqueueTimeout)) != nil {
+		if !loop.Sleep(t.ctx, 20*time.Millisecond) {
+			return false
+		}
+	}
+	return true
 }
 
 // proposeInit commits the first entry of a new cluster, unless an earlier leader has done so. It reports false if the

@@ -35,6 +35,7 @@ type channel struct {
 
 	formerDefaults FormerDefaults
 	preserved      []preservedRun
+	marks          []markRun // replaced, never modified, because Marks shares it
 
 	// entry is the entry being applied, and entryPoint locates its first event for this channel. Both are
 	// scratch values outside the replicated state.

@@ -45,6 +45,7 @@ var commands = [command.LastKind + 1]commandDef{
 	command.KindCheckedPut:     {rule: apply((*state).putChecked), needs: feature{level: secondLevel, name: "checked starts"}},
 	command.KindOffsetGuard:    {rule: apply((*state).guardOffsets), needs: feature{level: secondLevel, name: "guarded offsets"}},
 	command.KindOffsetRelease:  {rule: apply((*state).releaseOffsets), needs: feature{level: secondLevel, name: "releases of offsets"}},
+	command.KindTimeline:       {rule: apply((*state).applyTimeline), routine: true, erases: true, needs: feature{level: secondLevel, name: "timelines"}},
 }
 
 // commandDef says how the state machine treats one kind of command.
@@ -57,8 +58,8 @@ type commandDef struct {
 	// its rule must pass the affected channels to news.setupOf.
 	routine bool
 
-	// erases is set for the commands that are used to erase old payloads. Any other command counts as a change
-	// (changes.go), which leads to a later erasure.
+	// erases is set for the commands that are used to erase old payloads, and for those that come without any traffic. Any other
+	// command counts as a change (changes.go), which leads to a later erasure.
 	erases bool
 }
 

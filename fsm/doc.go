@@ -53,7 +53,7 @@
 //	Accepting events    request, rejects, dedup, dedupindex, dedupbound
 //	Sources             offsets, offsetguard, sources, gap
 //	Finding events      points, entries, history
-//	Delivering          emitter, batches, ids, routing, owners, outcomes, resolved, queues, delayed, purge
+//	Delivering          emitter, batches, ids, timeline, marks, routing, owners, outcomes, resolved, queues, delayed, purge
 //	Failures, replays   retries, stuck, letters, closedletters, replay, job, move
 //	Freeing the log     floor, carried, needed, payloads, changes
 //	Accounting          ledger, backlog, holdings, written, audit

@@ -120,6 +120,7 @@ func (s *state) raiseFeature(f command.Feature) (command.PlainResult, error) {
 	if s.feature < secondLevel && f.Level >= secondLevel {
 		s.beginRememberingDiscards()
 		s.rememberUpgrade()
+		s.openFirstTimeline()
 	}
 	if before := s.feature; f.Level > before {
 		s.feature = f.Level

@@ -145,7 +145,7 @@ func TestStateFormatChangesOnlyWithAFeature(t *testing.T) {
 	require.Equal(t, 1, headVersion, rule)
 	require.Equal(t, 1, snapshotVersion, rule)
 	require.Equal(t, 1, requestFormat, rule)
-	require.EqualValues(t, tableOffsetGuards+1, tableEnd, rule)
+	require.EqualValues(t, tableMarks+1, tableEnd, rule)
 }
 
 // A checkpoint from a later release fails with ErrUnknown. After any other error, the node would set it aside as

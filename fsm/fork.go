@@ -16,9 +16,8 @@ type fork struct {
 // the old one assigned after the backup. With the same ids, a destination would drop new events as duplicates. Batches that
 // end at or before the applied index keep their ids, so that a destination recognizes those that it already has (P6).
 //
-// In two rare cases, such a batch has other events than the one that the old cluster delivered under its id. The old
-// cluster may have cancelled some, or discarded them from a parked batch (leftout.go). And a recovery forks only after the
-// uncommitted end of the log, which a later leader may have replaced (docs/internals/design/backup.md#recovery-and-warm-copies).
+// Such a batch may have other events than the one that the old cluster delivered under its id, if that cluster has cancelled some,
+// or discarded them from a parked batch (leftout.go).
 //
 // Fork changes the state outside the log. Call it only offline, before the first snapshot of a new cluster whose
 // nodes all start from that snapshot.
@@ -32,17 +31,6 @@ func (s *state) fork(id [16]byte) {
 	s.forks = slices.DeleteFunc(s.forks, func(f fork) bool { return f.index == s.index }) // one row per index
 	s.forks = append(s.forks, fork{s.index, id})
 	s.markDirty(rowKey(tableForks, s.index))
-}
-
-// clusterAt returns the id of the cluster that wrote the entry at index.
-func (s *state) clusterAt(index uint64) [16]byte {
-	id := s.cluster.id
-	for _, f := range s.forks {
-		if f.index < index {
-			id = f.id
-		}
-	}
-	return id
 }
 
 // appendFork encodes a fork.
@@ -64,8 +52,15 @@ func readFork(s *state, id rowID, r *wire.Reader) {
 	s.forks = append(s.forks, f)
 }
 
-// HistoryID returns the cluster's id since its last restore or recovery. Sequence numbers and epochs are unique only
-// under one such id, because a restored cluster uses those of the lost entries again.
+// HasForked reports whether the cluster comes from a restore or a recovery.
+func (m *Machine) HasForked() bool {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+	return len(m.mu.forks) > 0
+}
+
+// HistoryID returns the cluster's id since its last restore or recovery. Unlike a timeline's id, it outlasts elections, so
+// sinks keep their marks under it.
 func (m *Machine) HistoryID() [16]byte {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

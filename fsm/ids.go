@@ -10,8 +10,8 @@ import (
 	"penstock/internal/delivery"
 )
 
-// DeadLetterID returns the permanent id of a dead letter, as 32 hex digits. The cluster id is that of the history that accepted
-// the event, so a restore keeps the ids of the letters that it restores, and no other event gets one of them.
+// DeadLetterID returns the permanent id of a dead letter, as 32 hex digits. Here and below, the cluster id is that of the event's
+// timeline (timeline.go), so an event keeps its ids through a restore, and no other event gets one of them.
 //
 //	SHA-256("penstock dead letter 1" | cluster id [16] | channel u64le | emitter u64le | index u64le | ordinal u64le),
 //	first 16 bytes
@@ -31,7 +31,7 @@ func ClusterlessLetterID(ref delivery.EmitterRef, p event.Position) string {
 }
 
 func (s *state) letterID(ref delivery.EmitterRef, p event.Position) [16]byte {
-	return letterID(s.clusterAt(p.Index), ref, p)
+	return letterID(s.timelineID(p.Index), ref, p)
 }
 
 func letterID(cluster [16]byte, ref delivery.EmitterRef, p event.Position) [16]byte {
@@ -39,7 +39,7 @@ func letterID(cluster [16]byte, ref delivery.EmitterRef, p event.Position) [16]b
 }
 
 // indexLetterIDs computes the ids of all open letters, closed letters and stuck batches. A loader calls it after the last row,
-// because the ids depend on the forks, whose table comes after theirs.
+// because the ids depend on the forks and timelines, whose tables come after theirs.
 func (s *state) indexLetterIDs() {
 	clear(s.open)
 	clear(s.closedLetters.byID)
@@ -70,7 +70,7 @@ func (s *state) indexLetterIDs() {
 //	        last: index, ordinal u64le), first 16 bytes as hex
 func (m *Machine) BatchID(ref delivery.EmitterRef, first, last event.Position) string {
 	m.mu.RLock()
-	id := m.mu.clusterAt(last.Index)
+	id := m.mu.timelineID(last.Index)
 	m.mu.RUnlock()
 	return batchID(id, ref, first, last)
 }
@@ -82,12 +82,11 @@ func batchID(cluster [16]byte, ref delivery.EmitterRef, first, last event.Positi
 }
 
 // MessageID returns the id under which SQS clients know the event at a position. It is a UUID of version 8 (RFC 9562).
-// The history's id keeps a restored cluster from giving an old id to a new event.
 //
 //	| index, low 48 bits, be | 0x80 | 0 | 0x80 | first 3 bytes of the cluster id | ordinal u32be |
 func (m *Machine) MessageID(p event.Position) string {
 	m.mu.RLock()
-	history := m.mu.clusterAt(p.Index)
+	history := m.mu.timelineID(p.Index)
 	m.mu.RUnlock()
 
 	id := [16]byte{8: 0x80, history[0], history[1], history[2]}

@@ -29,7 +29,7 @@ func (s *state) leaveOut(e *emitter, seq uint64) {
 //	SHA-256("penstock compaction purged 1" | BatchID as hex | { seq - first seq u64le, ascending }), first 16 bytes as hex
 func (m *Machine) BatchIDAfterPurges(ref delivery.EmitterRef, b Batch, first, last event.Position) string {
 	m.mu.RLock()
-	cluster := m.mu.clusterAt(last.Index)
+	cluster := m.mu.timelineID(last.Index)
 	leftOut := leftOutOf(m.mu.emitter(ref), b)
 	m.mu.RUnlock()
 

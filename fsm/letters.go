@@ -276,7 +276,7 @@ func (s *state) unnamedLetter(e *emitter, d *letterRange, i int) FailedDelivery 
 		Epoch:        d.epoch,
 		Owner:        e.owner,
 		Fingerprint:  d.fingerprintOrDefault(),
-		cluster:      s.clusterAt(d.letters[i].position.Index),
+		cluster:      s.timelineID(d.letters[i].position.Index),
 		batch:        d.batch,
 	}
 	l.MaxRetries = e.spec.DeadLetter.MaxRetries

@@ -48,7 +48,7 @@ func (s *state) applyEvents(body []byte, fence requestFence) (command.RequestRes
 	at := &s.entry
 	number := at.requests
 	at.requests++
-	res := command.RequestResult{Status: command.OK, Index: at.index, FirstOrdinal: at.ordinal}
+	res := command.RequestResult{Status: command.OK, Index: at.index, FirstOrdinal: at.ordinal, Timeline: s.newestTimeline().index}
 
 	b, err := event.DecodeRequest(body)
 	if err != nil {
@@ -167,6 +167,7 @@ func (s *state) takeRequest(c *channel, req *event.Request, res *command.Request
 		c.lastStamp = s.stamp
 		s.cutAfterRequest(c, c.seq-before)
 		s.addPoint(c)
+		s.noteMarks(c, before+1)
 		s.activate(c)
 		s.entry.news.accepted.add(c)
 	}

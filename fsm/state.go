@@ -29,9 +29,10 @@ type state struct {
 	horizon     uint64 // lowest readable index; never goes down
 	created     uint64 // the last creation index given out
 
-	cluster cluster
-	forks   []fork // one for each restore, ascending
-	feature uint64
+	cluster   cluster
+	forks     []fork     // one for each restore, ascending
+	timelines []timeline // ascending
+	feature   uint64
 	// upgradeIndex is the entry that raised the level to 2, or 0 if no event came before it.
 	upgradeIndex uint64
 
@@ -74,7 +75,7 @@ type state struct {
 
 	acceptedBytes uint64 // backs AcceptedBytes; not replicated
 
-	// owners backs OwnersIndex. moved is set if the current entry changed an owner or purged. Neither is replicated.
+	// owners backs OwnersIndex. moved is set if the current entry changed an owner, purged, or began a timeline. Neither is replicated.
 	owners uint64
 	moved  bool
 }

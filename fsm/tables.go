@@ -52,6 +52,8 @@ const (
 	tablePreserved        table = 38
 	tableLeftOut          table = 39
 	tableOffsetGuards     table = 40
+	tableTimelines        table = 41
+	tableMarks            table = 42
 
 	tableEnd table = iota + 1 // one more than the lines above
 )
@@ -100,6 +102,8 @@ var tables = [tableEnd]tableDef{
 	tablePreserved:        perChannel("preserved", appendPreserved, readPreserved, markPreservedDirty),
 	tableLeftOut:          perEmitter("left-out", appendLeftOut, readLeftOut, markLeftOutDirty),
 	tableOffsetGuards:     perChannel("offset-guards", appendOffsetGuard, readOffsetGuard, markOffsetGuardsDirty),
+	tableTimelines:        global("timelines", appendTimeline, readTimeline),
+	tableMarks:            perChannel("marks", appendMarks, readMarks, markMarksDirty),
 }
 
 // tableDef connects a table to the state. Build it with global, perChannel or perEmitter.

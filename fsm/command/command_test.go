@@ -127,6 +127,7 @@ func samples() map[string]Command {
 			Cancel:    Cancel{EmitterRef: delivery.EmitterRef{ChannelIndex: 7, EmitterIndex: 8}, SpecVersion: 3, Deadline: 99, Seqs: []uint64{5, 299}, DedupKey: id},
 			Originals: []Original{{Copy: 299, Seq: 200}, {Copy: 299, Seq: 2}},
 		},
+		"timeline":       Timeline{ID: [16]byte{1, 15: 16}, Wall: 1 << 60},
 		"offset-guard":   OffsetGuard{At: 1 << 60},
 		"offset-release": OffsetRelease{Channel: "orders", Source: "app", Partition: "p", WholeSource: true},
 		"checked-put":    CheckedPut{Put: ChannelPut{Spec: []byte(`{"name":"orders"}`), IfVersion: 300, Discard: true}},

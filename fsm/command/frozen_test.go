@@ -47,13 +47,16 @@ func TestCommandsAndResultsOfLevel1KeepTheirFields(t *testing.T) {
 	require.Equal(t, string(released), present, newKindRule)
 }
 
-// shapeOf lists the basic types of which a type consists, in the order of its fields.
+// shapeOf lists the basic types of which a type consists, in the order of its fields. It leaves out those that are written
+// only from a later feature level, for which the frozen logs of package fsm verify that level 1 lacks them.
 func shapeOf(typ reflect.Type) string {
 	switch typ.Kind() {
 	case reflect.Struct:
 		var fields []string
 		for field := range typ.Fields() {
-			fields = append(fields, shapeOf(field.Type))
+			if field.Tag.Get("level") == "" {
+				fields = append(fields, shapeOf(field.Type))
+			}
 		}
 		return strings.Join(fields, " ")
 	case reflect.Pointer:

@@ -48,6 +48,7 @@ const (
 	KindCheckedPut     Kind = 39
 	KindOffsetGuard    Kind = 40
 	KindOffsetRelease  Kind = 41
+	KindTimeline       Kind = 42
 
 	LastKind Kind = iota // the number of lines above
 )
@@ -98,6 +99,7 @@ var kinds = [LastKind + 1]struct {
 	KindCheckedPut:     {"checked-put", decodeCheckedPut},
 	KindOffsetGuard:    {"offset-guard", decodeOffsetGuard},
 	KindOffsetRelease:  {"offset-release", decodeOffsetRelease},
+	KindTimeline:       {"timeline", decodeTimeline},
 }
 
 // String returns the name used in docs/internals/format/command.md.

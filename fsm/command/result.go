@@ -96,6 +96,9 @@ type RequestResult struct {
 	Duplicates   uint32
 	Poisoned     uint32 // accepted events that are poison for every emitter
 	Dups         []Dup  // by ordinal
+	// Timeline is the entry that began the newest timeline. A node must have applied it to compute the ids of these events. It is 0
+	// below feature level 2.
+	Timeline uint64 `level:"2"`
 }
 
 // Dup is one event that was not accepted because its producer id was seen before.
@@ -137,6 +140,8 @@ type PlainResult struct {
 //	+------+---+--------+-------+---------------+-------+----------+----------+-------+----------------------------+
 //	  1      1   1        n       n               n       n          n          n       { ordinal - first ordinal  n,
 //	                                                                                     of n n, conflict b } ...
+//
+// From feature level 2, | timeline n | follows.
 func (r RequestResult) Append(dst []byte) []byte {
 	dst = wire.AppendUint(append(dst, resultRequest, version, byte(r.Status)), r.Index)
 	dst = wire.AppendUint(dst, uint64(r.FirstOrdinal))
@@ -149,7 +154,11 @@ func (r RequestResult) Append(dst []byte) []byte {
 		dst = wire.AppendUint(dst, uint64(d.Ordinal-r.FirstOrdinal))
 		dst = wire.AppendBool(appendPosition(dst, d.Of), d.Conflict)
 	}
-	return dst
+
+	if r.Timeline == 0 {
+		return dst
+	}
+	return wire.AppendUint(dst, r.Timeline)
 }
 
 // DecodeRequestResult reads the result of a Request.
@@ -173,6 +182,10 @@ func DecodeRequestResult(b []byte) (RequestResult, error) {
 		res.Dups = append(res.Dups, Dup{Ordinal: res.FirstOrdinal + r.Uint32(), Of: readPosition(&r), Conflict: r.Bool()})
 	}
 	res.Duplicates = uint32(n)
+
+	if r.Len() > 0 {
+		res.Timeline = r.Uint()
+	}
 	return res, closeResult(&r)
 }
 

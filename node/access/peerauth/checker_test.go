@@ -116,7 +116,7 @@ func TestEveryCommandAndMethodNeedsItsRole(t *testing.T) {
 		got[senders] = append(got[senders], method)
 	}
 	require.Equal(t, map[string][]string{
-		"":                      {"restore-begin", "restore-request", "offset-guard", "unlisted"}, // a restore needs two roles
+		"":                      {"restore-begin", "restore-request", "offset-guard", "timeline", "unlisted"}, // a restore needs two roles
 		"producer":              {"request"},
 		"viewer operator admin": {"node.history"},
 		"operator":              {"emitter-pause", "job-start", "job-control", "gap-decision", "job-start-with", "offset-release", "dlq.replay", "emitter.retry", "emitter.test"},

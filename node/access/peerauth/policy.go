@@ -52,6 +52,9 @@ var commands = map[command.Kind]policy{
 	// A restore or a recovery writes it into the log offline.
 	command.KindOffsetGuard: {},
 
+	// A new leader writes it into its own log.
+	command.KindTimeline: {},
+
 	// Removing a member moves its emitters first.
 	command.KindAssign:   {roles: admin, nodes: true},
 	command.KindHandover: {roles: admin, nodes: true},
