@@ -149,6 +149,7 @@ func (f passingFailure) emitterWithDefaults(t *testing.T, order spec.Order, unti
 		Instance:     &plugin.Instance{Role: plugin.RoleSink},
 		Channel:      func() spec.Channel { return channel },
 		SettledBelow: func() uint64 { return 0 },
+		Marks:        func() pluginsink.Marks { return plainMarks{} },
 		MaySend:      func() bool { return true },
 		Calendar:     func() calendar.Calendar { return calendar.Calendar{} },
 	})
@@ -191,3 +192,8 @@ func (p *failingPlugin) Invoke(ctx context.Context, method string, request, resp
 	}
 	return err
 }
+
+// plainMarks are those of a channel without timelines.
+type plainMarks struct{}
+
+func (plainMarks) Of(seq uint64) uint64 { return seq }

@@ -20,7 +20,7 @@ const (
 	ExtensionAccepted = "penstockaccepted"
 )
 
-// ExtensionOrder is the event's sequence number in a line of a file emitter, beside ExtensionAccepted. Ingest drops it too.
+// ExtensionOrder is the event's mark (fsm.Marks) in a line of a file emitter, beside ExtensionAccepted. Ingest drops it too.
 const ExtensionOrder = "penstockorder"
 
 // ExtensionInvalid holds the reason why a record could not become an event (see Invalid). Ingest drops it too.

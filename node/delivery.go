@@ -184,6 +184,7 @@ func (n *Node) sinkDeps() factory.Deps {
 		Postponer:      queue.Postponer{Service: n.queues, Clock: n.cluster.Now},
 		Calendar:       n.machine.Calendar,
 		AcceptedAt:     n.acceptedAt,
+		MarkOf:         func(channelIndex, seq uint64) uint64 { return n.machine.Marks(channelIndex).Of(seq) },
 		IDKey:          n.machine.IDKey,
 		InboundHeaders: n.inboundHeaders,
 	}

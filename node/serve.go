@@ -134,7 +134,7 @@ func (n *Node) openSources() {
 				Channel:    info.Channel,
 				Name:       info.Name,
 				Generation: info.ChannelIndex,
-				Epoch:      info.Epoch,
+				Epoch:      n.machine.PluginEpoch(info.Ref, info.Epoch),
 			})}
 		},
 	})

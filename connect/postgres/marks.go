@@ -28,7 +28,7 @@ const (
 // rejectPolicies turns row-level security into an error, where it would silently hide rows.
 const rejectPolicies = `SET LOCAL row_security = off`
 
-// marks remembers the events that one emitter has written, by their sequence numbers.
+// marks remembers the events that one emitter has written, by their numbers (Delivery.Seq).
 //
 // An owner deletes a mark once it will never send the event again. An earlier owner still might, so each owner
 // stores its epoch before it deletes anything, and each transaction checks that epoch.
@@ -165,7 +165,9 @@ func (m *marks) prune(ctx context.Context, pool *pgxpool.Pool, settled uint64) e
 
 	var oldest int64
 	batch.Queue(`SELECT coalesce(min(seq), -1) FROM `+own, m.emitter).QueryRow(func(row pgx.Row) error { return row.Scan(&oldest) })
-	batch.Queue(`DELETE FROM `+own+` AND seq < least($2::bigint, $3::bigint + (SELECT min(seq) FROM `+own+`))`, m.emitter, int64(settled), maxPrunedMarks).
+
+	// Marks have gaps, so the bound comes from counting them.
+	batch.Queue(`DELETE FROM `+own+` AND seq < least($2::bigint, (SELECT seq FROM `+own+` ORDER BY seq OFFSET $3 LIMIT 1))`, m.emitter, int64(settled), maxPrunedMarks).
 		Exec(func(tag pgconn.CommandTag) error {
 			if tag.RowsAffected() == 0 && oldest >= 0 && oldest < int64(settled) {
 				return errNoEffect

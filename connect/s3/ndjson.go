@@ -2,7 +2,8 @@ package s3
 
 import (
 	"bytes"
-	"encoding/json"
+	"cmp"
+	"fmt"
 	"slices"
 	"strconv"
 
@@ -12,9 +13,14 @@ import (
 	"penstock/plugin"
 )
 
-const seqAttribute = "penstockseq"
+// The extension attributes that each line gets. A mark is too large for an integer of CloudEvents, so it is a string, which is padded
+// so that it sorts.
+const (
+	seqAttribute  = "penstockseq"
+	markAttribute = "penstockorder"
+)
 
-// ndjson is one structured CloudEvent per line, with its sequence number as an extension attribute.
+// ndjson is one structured CloudEvent per line, with its sequence number and its mark.
 type ndjson struct{}
 
 func (ndjson) contentType() string { return "application/x-ndjson" }
@@ -29,14 +35,15 @@ func (ndjson) encode(object []byte, deliveries []*plugin.Delivery, _ *columns.La
 		}
 
 		object = append(bytes.TrimSuffix(object, []byte("}")), `,"`+seqAttribute+`":`...)
-		object = append(strconv.AppendUint(object, d.Seq, 10), "}\n"...)
+		object = strconv.AppendUint(object, cmp.Or(d.ChannelSeq, d.Seq), 10)
+		object = fmt.Appendf(object, `,"`+markAttribute+`":"%020d"}`+"\n", d.Seq)
 	}
 	return object, nil
 }
 
-// withoutSeq removes the sequence attribute, which an event has if it was read from an object and ingested again.
+// withoutSeq removes those attributes, which an event has if it was read from an object and ingested again.
 func withoutSeq(e *plugin.Event) *plugin.Event {
-	isSeq := func(x *plugin.Extension) bool { return x.Name == seqAttribute }
+	isSeq := func(x *plugin.Extension) bool { return x.Name == seqAttribute || x.Name == markAttribute }
 	if slices.ContainsFunc(e.Extensions, isSeq) {
 		e = proto.CloneOf(e)
 		e.Extensions = slices.DeleteFunc(e.Extensions, isSeq)
@@ -46,13 +53,18 @@ func withoutSeq(e *plugin.Event) *plugin.Event {
 
 func (ndjson) seqs(object []byte) (seqs []uint64, err error) {
 	for line := range bytes.Lines(object) {
-		var event struct {
-			Seq uint64 `json:"penstockseq"`
-		}
-		if err := json.Unmarshal(line, &event); err != nil {
+		mark, err := markOf(line)
+		if err != nil {
 			return nil, err
 		}
-		seqs = append(seqs, event.Seq)
+		seqs = append(seqs, mark)
 	}
 	return seqs, nil
+}
+
+// markOf returns the value of a line's last attribute. That is the mark, or the sequence number in an object of 0.3.0, where
+// an attribute with the mark's name can only be a producer's.
+func markOf(line []byte) (uint64, error) {
+	last := line[bytes.LastIndexByte(line, ':')+1:]
+	return strconv.ParseUint(string(bytes.Trim(last, "\"}\n")), 10, 64)
 }

@@ -151,9 +151,17 @@ func TestOpenClassifiesResponsesAndRejectsAServerThatOverwrites(t *testing.T) {
 
 func TestNDJSONAndDigestKeepTheirFormat(t *testing.T) {
 	batch := suite.Batch(0, "{\n}")
-	batch.Deliveries[0].Event.Extensions = []*plugin.Extension{{Name: seqAttribute, Value: "of another channel"}}
+	d := batch.Deliveries[0]
+	d.Seq, d.ChannelSeq = 1799414564000007, 8
+	d.Event.Extensions = []*plugin.Extension{{Name: seqAttribute, Value: "of another channel"}, {Name: markAttribute, Value: "too"}}
 	object, err := ndjson{}.encode(nil, batch.Deliveries, nil, nil)
 	require.NoError(t, err)
-	require.Equal(t, `{"specversion":"1.0","id":"0","source":"/test","type":"test","data":{},"penstockseq":0}`+"\n", string(object))
+	require.Equal(t, `{"specversion":"1.0","id":"0","source":"/test","type":"test","data":{},"penstockseq":8,"penstockorder":"00001799414564000007"}`+"\n", string(object))
+
+	const earlier = `{"id":"1","penstockseq":5}` + "\n" + `{"id":"2","penstockorder":"00000000000000000009","penstockseq":6}` + "\n"
+	marks, err := ndjson{}.seqs(append([]byte(earlier), object...))
+	require.NoError(t, err)
+	require.Equal(t, []uint64{5, 6, d.Seq}, marks, "a line of 0.3.0 has no mark, unless a producer has set that attribute")
+
 	require.Equal(t, "cd2662154e6d76b2b2b92e70c0cac3ccf534f9b74eb5b89819ec509083d00a50", digestOf([]uint64{1}))
 }

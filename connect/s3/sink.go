@@ -24,7 +24,7 @@ type format interface {
 	// encode appends an object to dst. It skips each delivery that cannot be encoded, and passes it to reject. The output
 	// is deterministic.
 	encode(dst []byte, deliveries []*plugin.Delivery, layout *columns.Layout, reject func(*plugin.Delivery, error)) ([]byte, error)
-	// seqs returns the sequence numbers of an object's events.
+	// seqs returns the marks of an object's events, as in Delivery.Seq.
 	seqs(object []byte) ([]uint64, error)
 }
 

@@ -51,7 +51,7 @@ func TestAStoreGetsAPlainBodyOverTLS(t *testing.T) {
 	config, objects := plainStore(t, bytes.Clone)
 	require.Equal(t, "delivered", suite.Deliver(t, suite.OpenSink(t, Sink{}, suite.Instance(t, config)), suite.Batch(1, "7")))
 	object, _ := objects.Load("/lake/batch1.ndjson")
-	require.JSONEq(t, `{"specversion":"1.0","id":"1","source":"/test","type":"test","data":7,"penstockseq":1}`, string(object.([]byte)))
+	require.JSONEq(t, `{"specversion":"1.0","id":"1","source":"/test","type":"test","data":7,"penstockseq":1,"penstockorder":"00000000000000000001"}`, string(object.([]byte)))
 }
 
 func TestTheProbeFindsAStoreThatChangesBodies(t *testing.T) {

@@ -52,6 +52,8 @@ type Deps struct {
 	FS vfs.FS
 	// AcceptedAt, if set, dates the lines of file emitters.
 	AcceptedAt file.AcceptedAt
+	// MarkOf returns the mark of a channel's event, which orders those lines. AcceptedAt requires it.
+	MarkOf func(channelIndex, seq uint64) uint64
 
 	// Network is the network that webhooks use; nil means the real one.
 	Network vnet.Network
@@ -189,6 +191,7 @@ func sinkOfKind(e spec.Emitter, deps Deps, onPanic sink.OnPanic) (sink.Sink, err
 			return nil, err
 		}
 		files.AcceptedAt = deps.AcceptedAt
+		files.MarkOf = func(seq uint64) uint64 { return deps.MarkOf(deps.Sender.ChannelIndex, seq) }
 		return files, nil
 	case e.Kind == spec.KindPlugin && e.Plugin != nil && deps.Plugins != nil:
 		return deps.Plugins.Open(e, deps.Sender)

@@ -41,6 +41,8 @@ const (
 type Sink struct {
 	// AcceptedAt, if set before the first delivery, adds the time of acceptance and the order to each line.
 	AcceptedAt AcceptedAt
+	// MarkOf returns an event's mark, which orders it even across a rollback of the log. AcceptedAt requires it.
+	MarkOf func(seq uint64) uint64
 
 	fs   vfs.FS
 	dir  string

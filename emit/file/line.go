@@ -27,5 +27,5 @@ func (s *Sink) attributesOf(dst []event.Extension, d *sink.Delivery) []event.Ext
 	// The order is a string, because integers of CloudEvents end at 2^31. The padding makes it sort like its number.
 	return append(dst,
 		event.Extension{Name: event.ExtensionAccepted, Value: accepted},
-		event.Extension{Name: event.ExtensionOrder, Value: fmt.Sprintf("%020d", d.Seq)})
+		event.Extension{Name: event.ExtensionOrder, Value: fmt.Sprintf("%020d", s.MarkOf(d.Seq))})
 }

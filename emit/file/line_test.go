@@ -13,6 +13,7 @@ import (
 func TestALineHasItsTimeAndOrderUnlessAnOlderNodeMayHaveWrittenIt(t *testing.T) {
 	fsys := memfs.New()
 	s := openSink(t, fsys)
+	s.MarkOf = func(seq uint64) uint64 { return seq << 39 }
 	s.AcceptedAt = func(d *sink.Delivery) string {
 		if d.Seq == 1 {
 			return ""
@@ -21,7 +22,7 @@ func TestALineHasItsTimeAndOrderUnlessAnOlderNodeMayHaveWrittenIt(t *testing.T) 
 	}
 
 	e := event.Event{ID: "a", Source: "/s", Type: "t"}
-	result := s.Deliver(t.Context(), &sink.Batch{ID: batchID, Deliveries: []sink.Delivery{{Seq: 1, Event: e}, {Seq: 1 << 40, Event: e}}})
+	result := s.Deliver(t.Context(), &sink.Batch{ID: batchID, Deliveries: []sink.Delivery{{Seq: 1, Event: e}, {Seq: 2, Event: e}}})
 	require.True(t, result.OK)
 
 	const attributes = `{"specversion":"1.0","id":"a","source":"/s","type":"t"`

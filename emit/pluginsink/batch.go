@@ -36,7 +36,7 @@ func (m *messages) release() {
 }
 
 // newBatch returns the events of b that have not failed already.
-func (m *messages) newBatch(channel *spec.Channel, b *sink.Batch, failures map[uint64]sink.Failure, cal calendar.Calendar) *plugin.SinkBatch {
+func (m *messages) newBatch(channel *spec.Channel, b *sink.Batch, failures map[uint64]sink.Failure, cal calendar.Calendar, marks Marks) *plugin.SinkBatch {
 	batch := &plugin.SinkBatch{
 		CompactionId: b.ID,
 		Replay:       b.Replay,
@@ -53,7 +53,12 @@ func (m *messages) newBatch(channel *spec.Channel, b *sink.Batch, failures map[u
 		d := &b.Deliveries[i]
 		if _, failed := failures[d.Seq]; !failed {
 			setEvent(&m.events[i], &d.Event)
-			m.deliveries[i] = plugin.Delivery{Seq: d.Seq, Event: &m.events[i], AcceptedUnixNano: cal.Time(d.Accepted).UnixNano()}
+			m.deliveries[i] = plugin.Delivery{
+				Seq:              marks.Of(d.Seq),
+				ChannelSeq:       d.Seq,
+				Event:            &m.events[i],
+				AcceptedUnixNano: cal.Time(d.Accepted).UnixNano(),
+			}
 			batch.Deliveries = append(batch.Deliveries, &m.deliveries[i])
 		}
 	}

@@ -58,7 +58,7 @@ func TestAPluginIsToldWheneverItHasNotExactlyOneWholeBatch(t *testing.T) {
 	} {
 		c.batch.Deliveries = two
 
-		got := new(messages).newBatch(&spec.Channel{}, &c.batch, c.failed, calendar.Calendar{})
+		got := new(messages).newBatch(&spec.Channel{}, &c.batch, c.failed, calendar.Calendar{}, testMarks)
 		require.Equal(t, name != "a whole batch", got.Partial, name)
 		require.Len(t, got.Deliveries, 2-len(c.failed), name)
 	}
@@ -76,7 +76,7 @@ func TestAPluginIsToldWhyAndInWhichOrderABatchComes(t *testing.T) {
 
 	for _, order := range []spec.Order{spec.OrderNone, spec.OrderKey, spec.OrderTotal} {
 		for _, onFailure := range []string{"park", "skip"} {
-			got := new(messages).newBatch(&spec.Channel{Order: order, OnKeyFailure: onFailure}, b, nil, calendar.Calendar{})
+			got := new(messages).newBatch(&spec.Channel{Order: order, OnKeyFailure: onFailure}, b, nil, calendar.Calendar{}, testMarks)
 			ordered := order != spec.OrderNone
 
 			require.Equal(t, "id", got.CompactionId)
@@ -86,7 +86,8 @@ func TestAPluginIsToldWhyAndInWhichOrderABatchComes(t *testing.T) {
 			require.Equal(t, ordered && onFailure == "park", got.Parks)
 
 			d := got.Deliveries[0]
-			require.Equal(t, uint64(4), d.Seq)
+			require.Equal(t, testMarks.Of(4), d.Seq)
+			require.Equal(t, uint64(4), d.ChannelSeq)
 			require.Equal(t, int64(9), d.AcceptedUnixNano)
 			require.Equal(t, "s", d.Event.Subject)
 			require.Equal(t, "t", d.Event.Time)

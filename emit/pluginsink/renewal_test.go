@@ -59,6 +59,7 @@ func withRenewalRig(t *testing.T, test func(*renewalRig)) {
 			Instance:     &plugin.Instance{Role: plugin.RoleSink},
 			Channel:      func() spec.Channel { return channel },
 			SettledBelow: func() uint64 { return 0 },
+			Marks:        func() Marks { return testMarks },
 			MaySend:      func() bool { return true },
 			Calendar:     func() calendar.Calendar { return calendar.Calendar{} },
 		})

@@ -56,6 +56,13 @@ func (c *sqsCall) sendOnce(ctx context.Context, q sqs.Queue, convert sqs.Convert
 		return nil, err
 	}
 
+	// A follower gets the result before it applies the entry. Just after an election, it may not know the messages' timeline yet.
+	if applied, _ := c.deps.Machine.Applied(); applied < receipt.Timeline {
+		if err := c.catchUp(ctx); err != nil {
+			return nil, err
+		}
+	}
+
 	sent := make([]sqs.Sent, len(events))
 	committed := 0
 	for i := range sent {
@@ -64,10 +71,15 @@ func (c *sqsCall) sendOnce(ctx context.Context, q sqs.Queue, convert sqs.Convert
 			continue
 		}
 		at := receipt.Position(committed)
-		sent[i] = sqs.Sent{ID: c.deps.Machine.MessageID(at), Position: at}
+		sent[i] = sqs.Sent{ID: c.deps.Machine.MessageID(at), Place: c.placeOf(at)}
 		committed++
 	}
 	return sent, nil
+}
+
+func (c *sqsCall) placeOf(p event.Position) sqs.Place {
+	timeline, _ := c.deps.Machine.TimelineAt(p.Index) // those of pending messages and remembered ids are never pruned
+	return sqs.Place{Timeline: timeline.Base, Position: p}
 }
 
 // Receive implements sqs.Messages. It has its own deadlines, and ends early if the client leaves or the node drains.
@@ -163,7 +175,7 @@ func (c *sqsCall) leasedOf(q sqs.Queue, got []emit.Received) []sqs.Leased {
 	for i, r := range got {
 		all[i] = sqs.Leased{
 			Handle:        handles.Of(r.Receipt),
-			Position:      r.Position,
+			Place:         c.placeOf(r.Position),
 			Event:         r.Event,
 			Form:          q.Body,
 			Receives:      r.Attempt,

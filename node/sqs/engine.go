@@ -75,14 +75,14 @@ type Queue struct {
 // Sent is a committed event, or the reason why the channel has rejected it alone.
 type Sent struct {
 	ID        string
-	Position  event.Position
+	Place     Place
 	Rejection error
 }
 
 // Leased is a received event.
 type Leased struct {
 	ID, Handle          string
-	Position            event.Position
+	Place               Place
 	Event               *event.Event
 	Form                string      // the queue's body setting, which may be newer than the request
 	Trace               event.Trace // for the worker to continue

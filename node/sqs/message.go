@@ -71,5 +71,16 @@ func attributesOf(l *Leased) messageAttributes {
 	return all
 }
 
-// sequenceNumber formats a position so that later ones sort higher, both as numbers and as text.
-func sequenceNumber(p event.Position) string { return fmt.Sprintf("1%013d%07d", p.Index, p.Ordinal) }
+// Place orders messages. Unlike a position alone, it is not used again after the log has gone back.
+type Place struct {
+	Timeline uint64 // the base of the position's timeline, or 0 if it has none
+	event.Position
+}
+
+// sequenceNumber formats a place so that later ones sort higher, both as numbers and as text. It fits into 128 bits, as in SQS.
+func (p Place) sequenceNumber() string {
+	if p.Timeline == 0 {
+		return fmt.Sprintf("1%013d%07d", p.Index, p.Ordinal)
+	}
+	return fmt.Sprintf("2%016d%013d%07d", p.Timeline, p.Index, p.Ordinal)
+}

@@ -73,7 +73,7 @@ func (c *call) systemAttributes(l *Leased) attributeMap {
 		traceAttribute:                     extension(event.ExtensionAWSTrace),
 	}
 	if c.queue.FIFO() {
-		all["SequenceNumber"] = sequenceNumber(l.Position)
+		all["SequenceNumber"] = l.Place.sequenceNumber()
 		all["MessageDeduplicationId"] = cmp.Or(extension(event.ExtensionDedup), l.ID)
 	}
 	if from := extension(event.ExtensionFrom); from != "" {

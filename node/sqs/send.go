@@ -48,7 +48,7 @@ func (c *call) send(ctx context.Context, entries []entry) ([]entryResult, error)
 		valid[i].MessageID = s.ID
 		valid[i].err = s.Rejection
 		if c.queue.FIFO() {
-			valid[i].SequenceNumber = sequenceNumber(s.Position)
+			valid[i].SequenceNumber = s.Place.sequenceNumber()
 		}
 	}
 	return results, nil

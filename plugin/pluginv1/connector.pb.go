@@ -282,7 +282,8 @@ type Instance struct {
 	Name string `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
 	// Generation differs when the source or emitter is deleted and created again, because epochs then start anew.
 	Generation uint64 `protobuf:"varint,7,opt,name=generation,proto3" json:"generation,omitempty"`
-	// Epoch grows with each new owner. A restarted plugin gets the same epoch again. Reject lower epochs to fence.
+	// Epoch grows with each new owner, in steps of any size. A restarted plugin gets the same epoch again, or a higher one.
+	// Reject lower epochs to fence.
 	Epoch uint64 `protobuf:"varint,8,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// Upstream is set only in the Check of a sink.
 	Upstream      *Upstream `protobuf:"bytes,9,opt,name=upstream,proto3" json:"upstream,omitempty"`

@@ -133,13 +133,17 @@ func (Class) EnumDescriptor() ([]byte, []int) {
 
 type Delivery struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The event's sequence number in the channel. It never changes, so it can serve as the mark.
+	// The event's mark. Marks ascend with the channel's events and never change, and no other event of the channel gets the same one,
+	// even if the cluster goes back to an older disk. They jump when the leader changes, and stay below 2^53.
 	Seq   uint64 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
 	Event *Event `protobuf:"bytes,2,opt,name=event,proto3" json:"event,omitempty"`
 	// The time of the event's commit. It is the same in every attempt and replay, unless the clocks are corrected in between.
 	AcceptedUnixNano int64 `protobuf:"varint,3,opt,name=accepted_unix_nano,json=acceptedUnixNano,proto3" json:"accepted_unix_nano,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The event's number in the channel, which counts from 1 without gaps. An older disk uses it again, so don't deduplicate by it.
+	// A node of 0.3.0 leaves it out, and has that number in seq.
+	ChannelSeq    uint64 `protobuf:"varint,4,opt,name=channel_seq,json=channelSeq,proto3" json:"channel_seq,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Delivery) Reset() {
@@ -189,6 +193,13 @@ func (x *Delivery) GetEvent() *Event {
 func (x *Delivery) GetAcceptedUnixNano() int64 {
 	if x != nil {
 		return x.AcceptedUnixNano
+	}
+	return 0
+}
+
+func (x *Delivery) GetChannelSeq() uint64 {
+	if x != nil {
+		return x.ChannelSeq
 	}
 	return 0
 }
@@ -415,11 +426,13 @@ var File_sink_proto protoreflect.FileDescriptor
 const file_sink_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"sink.proto\x12\x12penstock.plugin.v1\x1a\x0fconnector.proto\"{\n" +
+	"sink.proto\x12\x12penstock.plugin.v1\x1a\x0fconnector.proto\"\x9c\x01\n" +
 	"\bDelivery\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12/\n" +
 	"\x05event\x18\x02 \x01(\v2\x19.penstock.plugin.v1.EventR\x05event\x12,\n" +
-	"\x12accepted_unix_nano\x18\x03 \x01(\x03R\x10acceptedUnixNano\"\x87\x02\n" +
+	"\x12accepted_unix_nano\x18\x03 \x01(\x03R\x10acceptedUnixNano\x12\x1f\n" +
+	"\vchannel_seq\x18\x04 \x01(\x04R\n" +
+	"channelSeq\"\x87\x02\n" +
 	"\tSinkBatch\x12#\n" +
 	"\rcompaction_id\x18\x01 \x01(\tR\fcompactionId\x12<\n" +
 	"\n" +

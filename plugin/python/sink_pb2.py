@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 import connector_pb2 as connector__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\nsink.proto\x12\x12penstock.plugin.v1\x1a\x0f\x63onnector.proto\"]\n\x08\x44\x65livery\x12\x0b\n\x03seq\x18\x01 \x01(\x04\x12(\n\x05\x65vent\x18\x02 \x01(\x0b\x32\x19.penstock.plugin.v1.Event\x12\x1a\n\x12\x61\x63\x63\x65pted_unix_nano\x18\x03 \x01(\x03\"\xb9\x01\n\tSinkBatch\x12\x15\n\rcompaction_id\x18\x01 \x01(\t\x12\x30\n\ndeliveries\x18\x02 \x03(\x0b\x32\x1c.penstock.plugin.v1.Delivery\x12\x0f\n\x07partial\x18\x03 \x01(\x08\x12\x0e\n\x06replay\x18\x04 \x01(\x08\x12\x0f\n\x07ordered\x18\x05 \x01(\x08\x12\x15\n\rsettled_below\x18\x06 \x01(\x04\x12\r\n\x05parks\x18\x07 \x01(\x08\x12\x0b\n\x03job\x18\x08 \x01(\t\"p\n\x06Result\x12*\n\x06status\x18\x01 \x01(\x0e\x32\x1a.penstock.plugin.v1.Status\x12*\n\x07\x66\x61ilure\x18\x02 \x01(\x0e\x32\x19.penstock.plugin.v1.Class\x12\x0e\n\x06reason\x18\x03 \x01(\t\">\n\x0f\x44\x65liverResponse\x12+\n\x07results\x18\x01 \x03(\x0b\x32\x1a.penstock.plugin.v1.Result*c\n\x06Status\x12\x16\n\x12STATUS_UNSPECIFIED\x10\x00\x12\x14\n\x10STATUS_DELIVERED\x10\x01\x12\x18\n\x14STATUS_ALREADY_THERE\x10\x02\x12\x11\n\rSTATUS_FAILED\x10\x03*S\n\x05\x43lass\x12\x13\n\x0f\x43LASS_TRANSIENT\x10\x00\x12\x13\n\x0f\x43LASS_PERMANENT\x10\x01\x12\x0e\n\nCLASS_AUTH\x10\x02\x12\x10\n\x0c\x43LASS_POISON\x10\x03\x32\x96\x01\n\x04Sink\x12?\n\x04Open\x12\x1c.penstock.plugin.v1.Instance\x1a\x19.penstock.plugin.v1.Empty\x12M\n\x07\x44\x65liver\x12\x1d.penstock.plugin.v1.SinkBatch\x1a#.penstock.plugin.v1.DeliverResponseB\x1aZ\x18penstock/plugin/pluginv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\nsink.proto\x12\x12penstock.plugin.v1\x1a\x0f\x63onnector.proto\"r\n\x08\x44\x65livery\x12\x0b\n\x03seq\x18\x01 \x01(\x04\x12(\n\x05\x65vent\x18\x02 \x01(\x0b\x32\x19.penstock.plugin.v1.Event\x12\x1a\n\x12\x61\x63\x63\x65pted_unix_nano\x18\x03 \x01(\x03\x12\x13\n\x0b\x63hannel_seq\x18\x04 \x01(\x04\"\xb9\x01\n\tSinkBatch\x12\x15\n\rcompaction_id\x18\x01 \x01(\t\x12\x30\n\ndeliveries\x18\x02 \x03(\x0b\x32\x1c.penstock.plugin.v1.Delivery\x12\x0f\n\x07partial\x18\x03 \x01(\x08\x12\x0e\n\x06replay\x18\x04 \x01(\x08\x12\x0f\n\x07ordered\x18\x05 \x01(\x08\x12\x15\n\rsettled_below\x18\x06 \x01(\x04\x12\r\n\x05parks\x18\x07 \x01(\x08\x12\x0b\n\x03job\x18\x08 \x01(\t\"p\n\x06Result\x12*\n\x06status\x18\x01 \x01(\x0e\x32\x1a.penstock.plugin.v1.Status\x12*\n\x07\x66\x61ilure\x18\x02 \x01(\x0e\x32\x19.penstock.plugin.v1.Class\x12\x0e\n\x06reason\x18\x03 \x01(\t\">\n\x0f\x44\x65liverResponse\x12+\n\x07results\x18\x01 \x03(\x0b\x32\x1a.penstock.plugin.v1.Result*c\n\x06Status\x12\x16\n\x12STATUS_UNSPECIFIED\x10\x00\x12\x14\n\x10STATUS_DELIVERED\x10\x01\x12\x18\n\x14STATUS_ALREADY_THERE\x10\x02\x12\x11\n\rSTATUS_FAILED\x10\x03*S\n\x05\x43lass\x12\x13\n\x0f\x43LASS_TRANSIENT\x10\x00\x12\x13\n\x0f\x43LASS_PERMANENT\x10\x01\x12\x0e\n\nCLASS_AUTH\x10\x02\x12\x10\n\x0c\x43LASS_POISON\x10\x03\x32\x96\x01\n\x04Sink\x12?\n\x04Open\x12\x1c.penstock.plugin.v1.Instance\x1a\x19.penstock.plugin.v1.Empty\x12M\n\x07\x44\x65liver\x12\x1d.penstock.plugin.v1.SinkBatch\x1a#.penstock.plugin.v1.DeliverResponseB\x1aZ\x18penstock/plugin/pluginv1b\x06proto3')
 
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, globals())
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'sink_pb2', globals())
@@ -22,18 +22,18 @@ if _descriptor._USE_C_DESCRIPTORS == False:
 
   DESCRIPTOR._options = None
   DESCRIPTOR._serialized_options = b'Z\030penstock/plugin/pluginv1'
-  _STATUS._serialized_start=512
-  _STATUS._serialized_end=611
-  _CLASS._serialized_start=613
-  _CLASS._serialized_end=696
+  _STATUS._serialized_start=533
+  _STATUS._serialized_end=632
+  _CLASS._serialized_start=634
+  _CLASS._serialized_end=717
   _DELIVERY._serialized_start=51
-  _DELIVERY._serialized_end=144
-  _SINKBATCH._serialized_start=147
-  _SINKBATCH._serialized_end=332
-  _RESULT._serialized_start=334
-  _RESULT._serialized_end=446
-  _DELIVERRESPONSE._serialized_start=448
-  _DELIVERRESPONSE._serialized_end=510
-  _SINK._serialized_start=699
-  _SINK._serialized_end=849
+  _DELIVERY._serialized_end=165
+  _SINKBATCH._serialized_start=168
+  _SINKBATCH._serialized_end=353
+  _RESULT._serialized_start=355
+  _RESULT._serialized_end=467
+  _DELIVERRESPONSE._serialized_start=469
+  _DELIVERRESPONSE._serialized_end=531
+  _SINK._serialized_start=720
+  _SINK._serialized_end=870
 # @@protoc_insertion_point(module_scope)

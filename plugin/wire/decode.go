@@ -112,6 +112,8 @@ func (d *decoder) delivery(b []byte, s *slot) *pluginv1.Delivery {
 			m.Seq = f.integer
 		case f.tag == 3<<3|varint:
 			m.AcceptedUnixNano = int64(f.integer)
+		case f.tag == 4<<3|varint:
+			m.ChannelSeq = f.integer
 		case f.tag == 2<<3|delimited && m.Event == nil:
 			m.Event = d.event(f.value, &s.event)
 		default:

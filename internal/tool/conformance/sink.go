@@ -49,12 +49,16 @@ func (s *sinkSuite) open(ctx context.Context) error {
 	return nil
 }
 
+// markBase makes the marks as large as a node's, which don't fit into 32 bits.
+const markBase = 1 << 50
+
 func (s *sinkSuite) newBatch(events int) *plugin.SinkBatch {
 	batch := &plugin.SinkBatch{CompactionId: fmt.Sprintf("%x%08x", s.id.ClusterId[:12], s.seq)}
 	for range events {
 		s.seq++
 		batch.Deliveries = append(batch.Deliveries, &plugin.Delivery{
-			Seq: s.seq,
+			Seq:        markBase + s.seq,
+			ChannelSeq: s.seq,
 			Event: &plugin.Event{
 				Id:              fmt.Sprintf("%s-%d", s.id.ClusterId, s.seq),
 				Source:          "/conformance",
@@ -150,7 +154,7 @@ func (s *sinkSuite) decidesUnusual(ctx context.Context) error {
 		case 3:
 			e.Id += ` "';/é`
 		default:
-			e.Data = fmt.Appendf(nil, `{"id":%d,"text":%q}`, d.Seq, strings.Repeat("x", 800<<10))
+			e.Data = fmt.Appendf(nil, `{"id":%d,"text":%q}`, d.ChannelSeq, strings.Repeat("x", 800<<10))
 		}
 	}
 

@@ -42,7 +42,7 @@ func (s PluginSinks) Open(e spec.Emitter, sender factory.Sender) (emit.Sink, err
 			Channel:    info.Channel,
 			Name:       e.Name,
 			Generation: sender.EmitterIndex,
-			Epoch:      sender.Epoch,
+			Epoch:      s.Machine.PluginEpoch(sender.EmitterRef, sender.Epoch),
 		},
 		Channel: func() spec.Channel {
 			if now, ok := s.Machine.ChannelByIndex(sender.ChannelIndex); ok {
@@ -52,6 +52,7 @@ func (s PluginSinks) Open(e spec.Emitter, sender factory.Sender) (emit.Sink, err
 		},
 		Calendar:     s.Machine.Calendar,
 		SettledBelow: func() uint64 { return s.Machine.SettledBelow(sender.EmitterRef) },
+		Marks:        func() pluginsink.Marks { return s.Machine.Marks(sender.ChannelIndex) },
 	}), nil
 }
 

@@ -14,9 +14,9 @@ import (
 
 // Handles makes and checks the receipt handles of one queue. A handle names no node and no epoch, so it works
 // everywhere (P11). Its MAC keeps a worker from acknowledging events that it never saw. The MAC covers the history's
-// id, because a restored cluster uses sequence numbers again. It is not safe for concurrent use.
+// id, because a restored cluster below feature level 2 uses marks again. It is not safe for concurrent use.
 //
-//	handle  base64url of | version u8 = 1 | seq u64le | attempt u32le | MAC, first 17 bytes |
+//	handle  base64url of | version u8 = 1 | mark u64le | attempt u32le | MAC, first 17 bytes |
 //	MAC     HMAC-SHA256(cluster's key, "penstock receipt" | history [16] | channel u64le | emitter u64le | the 13 bytes above)
 type Handles struct {
 	mac   hash.Hash

@@ -70,7 +70,21 @@ func (s *Service) receiveHere(ctx context.Context, c *emit.Control, q request) (
 	if errors.Is(err, emit.ErrUnreadable) {
 		return result{Failure: err.Error()}, nil
 	}
-	return res, err
+	if err != nil || len(res.received) == 0 {
+		return result{}, err
+	}
+	return result{received: s.withMarks(q, res.received), Timeline: s.deps.Machine.NewestTimeline()}, nil
+}
+
+// withMarks replaces the sequence numbers in receipts by marks (fsm.Marks) before they leave the owner. A worker could otherwise
+// acknowledge a new event with the receipt of one that was lost with the end of the log.
+func (s *Service) withMarks(q request, received []emit.Received) []emit.Received {
+	marks := s.deps.Machine.Marks(q.Ref.ChannelIndex)
+	received = slices.Clone(received)
+	for i := range received {
+		received[i].Seq = marks.Of(received[i].Seq)
+	}
+	return received
 }
 
 // receiveAgain returns the events that an earlier try of the receive has leased, at this owner or the one before. They
@@ -122,11 +136,37 @@ func (s *Service) withLease(q request) emit.Receive {
 	return q.Receive
 }
 
-// settleHere applies the settlements, and checks the state machine for events that the Run no longer has. A worker must not
+// settleHere applies the settlements whose marks belong to an event. The events of the others no longer exist.
+func (s *Service) settleHere(ctx context.Context, c *emit.Control, q request) (result, error) {
+	marks := s.deps.Machine.Marks(q.Ref.ChannelIndex)
+	res := result{Settled: slices.Repeat([]emit.Settled{emit.NotPending}, len(q.Settlements))}
+
+	var known []emit.Settlement
+	var places []int
+	for i, settlement := range q.Settlements {
+		if seq, ok := marks.Seq(settlement.Seq); ok {
+			settlement.Seq = seq
+			known = append(known, settlement)
+			places = append(places, i)
+		}
+	}
+	if len(known) == 0 {
+		return res, nil
+	}
+
+	q.Settlements = known
+	settled, err := s.settle(ctx, c, q)
+	for i := range settled {
+		res.Settled[places[i]] = settled[i]
+	}
+	return res, err
+}
+
+// settle applies the settlements, and checks the state machine for events that the Run no longer has. A worker must not
 // be led to believe that it has finished an event that became a dead letter.
-func (s *Service) settleHere(ctx context.Context, c *emit.Control, q request) (res result, err error) {
-	res.Settled, err = c.Settle(ctx, q.Worker, q.Settlements)
-	for i, settled := range res.Settled {
+func (s *Service) settle(ctx context.Context, c *emit.Control, q request) ([]emit.Settled, error) {
+	results, err := c.Settle(ctx, q.Worker, q.Settlements)
+	for i, settled := range results {
 		seq := q.Settlements[i].Seq
 		if settled != emit.NotPending {
 			continue
@@ -135,14 +175,14 @@ func (s *Service) settleHere(ctx context.Context, c *emit.Control, q request) (r
 		// The leader confirms an outcome before this node applies it, so we may have to catch up.
 		if !s.deps.Machine.Resolved(q.Ref, seq) {
 			if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
-				return res, err
+				return nil, err
 			}
 		}
 		if _, dead := s.deps.Machine.DeadLetterOf(q.Ref, seq); dead || !s.deps.Machine.Resolved(q.Ref, seq) {
-			res.Settled[i] = emit.LeaseOver
+			results[i] = emit.LeaseOver
 		}
 	}
-	return res, err
+	return results, err
 }
 
 func (s *Service) countHere(ctx context.Context, c *emit.Control, q request) (res result, err error) {

@@ -98,7 +98,15 @@ func (s *Service) call(ctx context.Context, method string, q request) (result, e
 	if err != nil {
 		return result{}, err
 	}
-	return decodeResult(b)
+
+	res, err := decodeResult(b)
+	if applied, _ := s.deps.Machine.Applied(); err == nil && applied < res.Timeline {
+		_, err = s.deps.Cluster.ReadIndex(peer.WithGrant(ctx, nil))
+	}
+	if err != nil {
+		return result{}, err
+	}
+	return res, nil
 }
 
 // callWithRetry calls try until it has a response, a final rejection, or no time left.

@@ -31,6 +31,9 @@ type result struct {
 	Full    bool           `json:"full,omitempty"`    // emit.ErrTooManyLeases
 	Failure string         `json:"failure,omitempty"` // the text of emit.ErrUnreadable
 
+	// Timeline is the entry that a node must have applied to compute the ids of the received events.
+	Timeline uint64 `json:"timeline,omitempty"`
+
 	received []emit.Received
 }
 
@@ -39,7 +42,7 @@ const receivedHeader = 44
 // encode serializes the result as JSON followed by the events in binary, because they are most of the bytes. Integers are
 // little-endian.
 //
-//	| JSON | 0x0A | { seq u64 | index u64 | accepted i64 | first i64 | attempt u32 | ordinal u32 | length u32 | event } ... |
+//	| JSON | 0x0A | { mark u64 | index u64 | accepted i64 | first i64 | attempt u32 | ordinal u32 | length u32 | event } ... |
 func (a result) encode() []byte {
 	b, _ := json.Marshal(a) // cannot fail for these types
 
