@@ -5,7 +5,10 @@ import (
 	"context"
 	"errors"
 	"iter"
+	"log/slog"
 	"time"
+
+	"penstock/client/apitype"
 )
 
 const (
@@ -22,7 +25,8 @@ var errStopIteration = errors.New("the reader wants no more events")
 // stops after an error. The caller may retain the events.
 //
 // By default, the iteration ends at the newest event that the node has. With o.Follow it waits for new events and survives
-// the loss of a node, so it only ends when ctx does or on a permanent error.
+// the loss of a node, so it only ends when ctx does or on a permanent error. If the cluster has lost the end of its log,
+// Follow goes back and calls o.OnRewind, while any other read ends with an error for which Gone says where to go on.
 func (c *Client) Events(ctx context.Context, channel string, o TailOptions) iter.Seq2[TailEvent, error] {
 	return func(yield func(TailEvent, error) bool) {
 		read := c.readToEnd
@@ -67,10 +71,16 @@ func (c *Client) follow(ctx context.Context, channel string, o TailOptions, fn f
 		o.Wait = followWait
 	}
 
+	if o.OnRewind == nil {
+		o.OnRewind = func(from apitype.Position) {
+			slog.WarnContext(ctx, "the cluster has lost the end of its log, so reading goes back", "channel", channel, "from", from)
+		}
+	}
+
+	r := follower{client: c, channel: channel, options: o}
 	inOutage := false
 	for failures := 0; ; {
-		end, err := c.Tail(ctx, channel, o, fn)
-		o.From = end.Next
+		end, err := r.page(ctx, fn)
 		if err == nil || end.Events > 0 {
 			failures = 0
 			inOutage = false
@@ -97,4 +107,68 @@ func (c *Client) follow(ctx context.Context, channel string, o TailOptions, fn f
 			return ctx.Err()
 		}
 	}
+}
+
+// follower is the position of a Follow.
+type follower struct {
+	client  *Client
+	channel string
+	options TailOptions
+
+	// brokenPage is the announced end of a page that broke off. The position of its last event has no tag, so a node can't tell
+	// from that whether the log has gone back since.
+	brokenPage apitype.Position
+}
+
+// page reads the next page. If the log has gone back, it moves to where the node says, and returns no events.
+func (r *follower) page(ctx context.Context, fn func(TailEvent) error) (TailEnd, error) {
+	if err := r.checkBrokenPage(ctx); err != nil {
+		return TailEnd{}, err
+	}
+
+	end, err := r.client.Tail(ctx, r.channel, r.options, fn)
+	if first, ok := rewoundTo(err); ok && first != r.options.From {
+		r.goBack(first)
+		return TailEnd{}, nil
+	}
+
+	r.options.From = end.Next
+	if err != nil && end.Events > 0 && end.announced.HasTag() {
+		r.brokenPage = end.announced
+	}
+	return end, err
+}
+
+// checkBrokenPage goes back if the log has lost events that came with a broken page.
+func (r *follower) checkBrokenPage(ctx context.Context) error {
+	if r.brokenPage.IsZero() {
+		return nil
+	}
+
+	// Only a request that waits fails at a node which can't confirm that it is current.
+	probe := TailOptions{From: r.brokenPage, Limit: 1, Wait: time.Millisecond}
+	_, err := r.client.Tail(ctx, r.channel, probe, func(TailEvent) error { return nil })
+	if _, gone := Gone(err); err != nil && !gone {
+		return err
+	}
+
+	r.brokenPage = apitype.Position{}
+	if first, ok := rewoundTo(err); ok && first.Compare(r.options.From) < 0 {
+		r.goBack(first)
+	}
+	return nil
+}
+
+func (r *follower) goBack(first apitype.Position) {
+	r.options.From = first
+	r.options.OnRewind(first)
+}
+
+// rewoundTo returns the position at which to go on, if err says that the log has gone back.
+func rewoundTo(err error) (apitype.Position, bool) {
+	p, ok := AsProblem(err)
+	if !ok || p.Kind() != apitype.KindRewound {
+		return apitype.Position{}, false
+	}
+	return apitype.Position{Index: p.First}, true
 }

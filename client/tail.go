@@ -33,6 +33,10 @@ type TailOptions struct {
 	// OnOutage, if set, is called once when Follow finds that no node can serve it, and again only after a node has.
 	// Follow keeps trying, so without this an outage looks like a quiet channel.
 	OnOutage func(err error)
+	// OnRewind is called when Follow finds that the cluster has lost the end of its log, for example in a restore, and goes on from
+	// an earlier position. Some events that it has yielded may no longer exist, and it may yield some again. By default this is
+	// logged with slog.
+	OnRewind func(from apitype.Position)
 }
 
 // TailEvent is one line of a page. Raw is the structured CloudEvent. In Tail, it is valid until the callback returns.
@@ -47,10 +51,13 @@ type TailEvent struct {
 
 // TailEnd says where a page ended.
 type TailEnd struct {
-	Next    apitype.Position // start of the next page
+	Next    apitype.Position // start of the next page; its ordinal may hold a tag, so pass it on unchanged
 	First   uint64           // first readable index
 	Applied uint64           // applied index of the node
 	Events  int
+
+	// announced is the end of the page according to its header. Unlike the position of an event, it names the page's timeline.
+	announced apitype.Position
 }
 
 // maxLine bounds one event on the wire: the largest event an operator may allow, base64-encoded, with its attributes.
@@ -96,13 +103,14 @@ func (c *Client) Tail(ctx context.Context, channel string, o TailOptions, fn fun
 		o.OnMissing(first, last)
 	}
 
+	end.announced, _ = apitype.ParsePosition(resp.Header.Get("Penstock-Next"))
 	if err := readLines(resp.Body, &end, fn); err != nil {
 		return end, err
 	}
 
 	// After a complete page, the server's position may also skip entries of other channels.
-	if next, err := apitype.ParsePosition(resp.Header.Get("Penstock-Next")); err == nil && next.Compare(end.Next) > 0 {
-		end.Next = next
+	if end.announced.Compare(end.Next) > 0 {
+		end.Next = end.announced
 	}
 	return end, nil
 }

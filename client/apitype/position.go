@@ -36,6 +36,13 @@ func (p Position) String() string {
 // IsZero reports whether p is unset.
 func (p Position) IsZero() bool { return p.Index == 0 }
 
+// TagFlag is set in the ordinal of a cursor, such as the header Penstock-Next, if its other bits also identify the part of the log that
+// the reader has seen. No event has such an ordinal.
+const TagFlag = 1 << 30
+
+// HasTag reports whether p is a cursor with TagFlag.
+func (p Position) HasTag() bool { return p.Ordinal&TagFlag != 0 }
+
 // Compare orders positions as the log does.
 func (p Position) Compare(q Position) int {
 	return cmp.Or(cmp.Compare(p.Index, q.Index), cmp.Compare(p.Ordinal, q.Ordinal))

@@ -13,6 +13,7 @@ const (
 	KindNotFound        = "not-found"
 	KindNoSuchRoute     = "no-such-route"
 	KindGone            = "gone"
+	KindRewound         = "rewound"
 	KindConflict        = "conflict"
 	KindHasDeliveries   = "has-deliveries"
 	KindUnknownNode     = "unknown-node"
@@ -49,7 +50,7 @@ type Problem struct {
 	Field   string `json:"field,omitempty"`
 	Limit   int64  `json:"limit,omitempty"` // the limit that the request exceeds
 
-	// First is the index at which to continue, for KindGone. It may be gone too.
+	// First is the index at which to continue, for KindGone and KindRewound. It may be gone too.
 	First uint64 `json:"first,omitempty"`
 	// SearchedBackTo is the time at which a search for an id has stopped, for KindNotFound. The event may be older. It is
 	// empty if the search has reached the oldest readable event. If the time is ambiguous because the clocks were set back,

@@ -88,6 +88,10 @@ func (a *app) tail(ctx context.Context, channel string, o client.TailOptions, li
 	o.OnOutage = func(err error) {
 		a.warn([]string{"cannot read new events, but will keep trying: " + err.Error()})
 	}
+	o.OnRewind = func(from apitype.Position) {
+		a.warn([]string{fmt.Sprintf("the cluster has lost the end of its log, for example in a restore, so reading goes back to index %d; "+
+			"some events above may no longer exist, and some may be printed again", from.Index)})
+	}
 
 	err = a.printEvents(out, c.Events(ctx, channel, o), o.Follow, limit)
 	err = errors.Join(ignoreInterrupt(err), ignoreInterrupt(out.Flush()))

@@ -41,11 +41,6 @@ const (
 	tailPause = 10 * time.Millisecond
 	// maxTailWrite is the time a client has to read a page.
 	maxTailWrite = 30 * time.Second
-
-	// skipMark is added to the ordinal in Penstock-Next if a read without ?from= ends among carried or expired events. It
-	// allows the next page to skip deleted events too, while an unmarked position in that part of the log gets 410. It
-	// cannot be confused with a real ordinal, because no entry has this many events.
-	skipMark = 1 << 31
 )
 
 // The two forms of a page. Each has a route of its own, because generated clients neither send Accept nor choose a
@@ -61,7 +56,7 @@ func (a tailAPI) tail(form string) http.HandlerFunc {
 }
 
 // servePage returns a channel's events in order, up to this node's applied index. It involves the leader only if the channel is
-// unknown, or if a wait ends without events.
+// unknown, if the cursor is ahead of this node, or if a wait ends without events.
 func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) {
 	q, prob := tailQueryOf(r)
 	if prob != nil {
@@ -84,7 +79,14 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 		return
 	}
 	if q.from.IsZero() && !q.since.IsZero() {
-		q.from = event.Position{Index: a.deps.Machine.IndexBefore(ch.Index, a.deps.Machine.Calendar().Stamp(q.since))}
+		q.from.Position = event.Position{Index: a.deps.Machine.IndexBefore(ch.Index, a.deps.Machine.Calendar().Stamp(q.since))}
+	}
+
+	// A reader that doesn't wait accepts an old state, so it gets an empty page even from a node that is cut off.
+	checked, err := a.checkCursor(ctx, q.from, first)
+	if err != nil && (checked || q.wait > 0) {
+		readProblem(err).write(w)
+		return
 	}
 
 	slot := pageSlot{of: a.pages, owner: actorOf(r)}
@@ -94,10 +96,15 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 		return
 	}
 
-	body, next, err := a.page(ctx, &slot, ch.Index, q)
-	if err != nil {
-		readProblem(err).write(w)
-		return
+	var body []byte
+	next := q.from
+	if checked {
+		var end event.Position
+		if body, end, err = a.page(ctx, &slot, ch.Index, q); err != nil {
+			readProblem(err).write(w)
+			return
+		}
+		next = a.cursorAt(end)
 	}
 
 	// The only member with some entries may have gone down while the request waited, and the page then skipped them too. If it
@@ -105,9 +112,7 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 	if firstNow, err := a.deps.Reader.FirstOf(ch.Index); err == nil {
 		first = max(first, firstNow)
 	}
-	if !q.exact && next.Index < max(first, a.deps.Reader.KeptFrom(ch.Index)) {
-		next.Ordinal |= skipMark
-	}
+	next.skips = !q.exact && next.Index < max(first, a.deps.Reader.KeptFrom(ch.Index))
 	if form == pageAsArray {
 		body = arrayOfLines(body)
 	}
@@ -151,7 +156,7 @@ func newPageBuffer() []byte {
 }
 
 type tailQuery struct {
-	from  event.Position
+	from  cursor
 	exact bool      // the read fails if events at or after from are deleted
 	since time.Time // events accepted earlier are skipped
 	limit int
@@ -168,12 +173,12 @@ func tailQueryOf(r *http.Request) (tailQuery, *problem) {
 	v := r.URL.Query()
 
 	if s := v.Get("from"); s != "" {
-		p, err := event.ParsePosition(s)
+		from, err := parseCursor(s)
 		if err != nil {
 			return bad(fmt.Errorf("from: %w", err))
 		}
-		q.exact = p.Index > 0 && p.Ordinal&skipMark == 0
-		q.from = event.Position{Index: p.Index, Ordinal: p.Ordinal &^ skipMark}
+		q.from = from
+		q.exact = from.Index > 0 && !from.skips
 	}
 
 	if s := v.Get("since"); s != "" {
@@ -210,7 +215,7 @@ func (a tailAPI) page(ctx context.Context, slot *pageSlot, channelIndex uint64, 
 	deadline := time.NewTimer(q.wait)
 	defer deadline.Stop()
 
-	next := q.from
+	next := q.from.Position
 	for {
 		if err := cores.Step(ctx); err != nil {
 			return nil, next, err
@@ -449,6 +454,12 @@ func readProblem(err error) *problem {
 		return newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "log not readable", err.Error())
 	case errors.Is(err, errDeleted):
 		return newProblem(http.StatusNotFound, apitype.KindNoSuchChannel, "no such channel", err.Error())
+	}
+
+	if rewound, ok := errors.AsType[rewoundError](err); ok {
+		p := newProblem(http.StatusGone, apitype.KindRewound, "log rewound", err.Error())
+		p.First = rewound.first
+		return p
 	}
 
 	var gone *logread.GoneError
