@@ -62,6 +62,16 @@ func testFencing(t *testing.T, db *pgtest.Server) {
 	require.Equal(t, "transient", suite.Deliver(t, old, first))
 	require.Equal(t, "2", db.SQL(`SELECT count(*) FROM fenced`))
 
+	// Each election makes the marks jump, and one DELETE must get past all such gaps.
+	const election = 1 << 40
+	for _, mark := range []int{election, 2 * election} {
+		require.Equal(t, "delivered", suite.Deliver(t, owner, suite.Batch(mark, "{}")))
+	}
+	last := suite.Batch(3*election, "{}")
+	last.SettledBelow = 3 * election
+	require.Equal(t, "delivered", suite.Deliver(t, owner, last))
+	require.Equal(t, "1", db.SQL(`SELECT count(*) FROM penstock_marks JOIN penstock_owners USING (emitter) WHERE epoch = 2`))
+
 	later.Job = "again"
 	require.Equal(t, "delivered", suite.Deliver(t, owner, later))
 	require.Equal(t, "already_there", suite.Deliver(t, owner, later))
