@@ -110,6 +110,13 @@ func (c *Client) ConfirmTime(ctx context.Context, reason string) (apitype.Confir
 	return out, err
 }
 
+// ResumeCluster ends the hold with which a cluster comes up after a restore or a recovery. It changes nothing if there is none.
+func (c *Client) ResumeCluster(ctx context.Context, reason string) (apitype.Resumed, error) {
+	var out apitype.Resumed
+	err := c.change(ctx, http.MethodPost, path("cluster", "resume"), nil, apitype.ReasonRequest{Reason: reason}, &out)
+	return out, err
+}
+
 // StartBackup asks the leader for a full backup to the bucket. It does not wait for the upload.
 func (c *Client) StartBackup(ctx context.Context, reason string) (apitype.BackupStarted, error) {
 	var out apitype.BackupStarted

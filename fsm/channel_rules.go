@@ -141,6 +141,7 @@ func (s *state) putEmitter(c *channel, want *spec.Emitter) *emitter {
 
 	e := newEmitter(c, s.create(), want.Name)
 	s.setSpec(e, want)
+	s.timePause(e) // The cluster may be held.
 
 	e.floorPoint = s.startPoint(c, want.Start)
 	e.start = e.floorPoint.seq - 1

@@ -46,6 +46,7 @@ var commands = [command.LastKind + 1]commandDef{
 	command.KindOffsetGuard:    {rule: apply((*state).guardOffsets), needs: feature{level: secondLevel, name: "guarded offsets"}},
 	command.KindOffsetRelease:  {rule: apply((*state).releaseOffsets), needs: feature{level: secondLevel, name: "releases of offsets"}},
 	command.KindTimeline:       {rule: apply((*state).applyTimeline), routine: true, erases: true, needs: feature{level: secondLevel, name: "timelines"}},
+	command.KindHold:           {rule: apply((*state).hold), needs: feature{level: secondLevel, name: "holds of the cluster"}},
 }
 
 // commandDef says how the state machine treats one kind of command.

@@ -122,8 +122,12 @@ func (s *state) openGeneration(c *channel) {
 	s.markDirty(c.rowGenerations)
 }
 
-// expireDedup drops the generations that are wholly older than the window.
+// expireDedup drops the generations that are wholly older than the window. The window stands still during a hold.
 func (s *state) expireDedup(c *channel) {
+	if s.held() {
+		return
+	}
+
 	d := &c.dedup
 	for len(d.generations) > 0 && s.calendar.Add(d.generations[0].to, c.spec.Dedup.Window.Duration()) < s.stamp {
 		s.dropGeneration(c)

@@ -203,7 +203,9 @@ type EmitterInfo struct {
 	Owner     string
 	NextOwner string // the target of a pending handover, or ""
 	Epoch     uint64
-	Paused    bool
+	Paused    bool  // by an operator, or because the cluster is held
+	OwnPause  bool  // by an operator
+	Held      bool  // the cluster is held
 	PausedAt  int64 // stamp; 0 unless it is paused
 
 	StartSeq     uint64 // its deliveries are the sequence numbers above it
@@ -299,7 +301,9 @@ func (e *emitter) info(s *state) EmitterInfo {
 		Owner:           e.owner,
 		NextOwner:       e.nextOwner,
 		Epoch:           e.epoch,
-		Paused:          e.paused,
+		Paused:          s.stopped(&e.placement),
+		OwnPause:        e.paused,
+		Held:            s.held(),
 		StartSeq:        e.start,
 		LowWater:        e.low,
 		CutSeq:          e.cut,

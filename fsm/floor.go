@@ -135,7 +135,7 @@ func (m *Machine) Passed(node string) uint64 {
 	passed := m.mu.index
 	for _, c := range m.mu.active {
 		for _, e := range c.emitters {
-			if e.resolvedOrCarriedTo() < c.seq && e.owner == node && !e.paused {
+			if e.resolvedOrCarriedTo() < c.seq && e.owner == node && !m.mu.stopped(&e.placement) {
 				passed = min(passed, e.floorPoint.index)
 			}
 		}

@@ -79,7 +79,8 @@ type BalanceRow struct {
 	LedgerRow
 	Owner    string
 	Epoch    uint64
-	Paused   bool
+	Paused   bool // by an operator
+	Held     bool // the cluster is held
 	Draining bool
 	Moved    uint64 // the part of Delivered that a redrive or a move task has put into another queue
 }
@@ -101,6 +102,7 @@ func (m *Machine) LedgerOf(name string) (Balance, bool) {
 			Owner:     e.owner,
 			Epoch:     e.epoch,
 			Paused:    e.paused,
+			Held:      m.mu.held(),
 			Draining:  e.spec.Draining,
 			Moved:     e.moved,
 		})

@@ -12,10 +12,11 @@ const (
 	rowCreated = string(rune(tableMeta)) + "created"
 	rowFeature = string(rune(tableMeta)) + "feature"
 	rowGuard   = string(rune(tableMeta)) + "guard"
+	rowHold    = string(rune(tableMeta)) + "hold"
 	rowUpgrade = string(rune(tableMeta)) + "upgrade"
 )
 
-var metaRows = []string{rowClock, rowCluster, rowCreated, rowFeature, rowGuard, rowUpgrade}
+var metaRows = []string{rowClock, rowCluster, rowCreated, rowFeature, rowGuard, rowHold, rowUpgrade}
 
 // cluster holds the values from ClusterInit.
 type cluster struct {
@@ -46,6 +47,7 @@ func (s *state) initCluster(c command.ClusterInit) command.PlainResult {
 //	"created"  last creation index n
 //	"feature"  level n
 //	"guard"    the stamp until which unknown offsets are guarded z; only after an OffsetGuard
+//	"hold"     the stamp at which the hold began z; only while the cluster is held
 //	"upgrade"  index n; only if events were accepted before level 2
 func appendMeta(dst []byte, s *state, id rowID) ([]byte, bool) {
 	switch id.row {
@@ -57,6 +59,8 @@ func appendMeta(dst []byte, s *state, id rowID) ([]byte, bool) {
 		return wire.AppendUint(dst, s.feature), true
 	case rowGuard:
 		return wire.AppendInt(dst, s.newOffsetsGuardedUntil), s.newOffsetsGuardedUntil != 0
+	case rowHold:
+		return wire.AppendInt(dst, s.heldSince), s.held()
 	case rowUpgrade:
 		return wire.AppendUint(dst, s.upgradeIndex), s.upgradeIndex != 0
 	}
@@ -78,6 +82,10 @@ func readMeta(s *state, id rowID, r *wire.Reader) {
 	case rowGuard:
 		if s.newOffsetsGuardedUntil = r.Int(); s.newOffsetsGuardedUntil == 0 {
 			r.Fail("a guard until stamp 0")
+		}
+	case rowHold:
+		if s.heldSince = r.Int(); !s.held() {
+			r.Fail("a hold since stamp 0")
 		}
 	case rowUpgrade:
 		if s.upgradeIndex = r.Uint(); s.upgradeIndex == 0 {

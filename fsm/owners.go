@@ -29,12 +29,12 @@ type placement struct {
 	owner     string
 	nextOwner string // the target of a pending handover, or ""
 	epoch     uint64
-	paused    bool
+	paused    bool // by an operator; see also state.stopped
 }
 
 // owned is an emitter or a source.
 type owned interface {
-	ownership() Ownership
+	ownership(*state) Ownership
 	// edit marks the rows that hold the placement, and returns it.
 	edit(*state) *placement
 }
@@ -50,7 +50,7 @@ func (s *state) owned(ref delivery.EmitterRef) owned {
 	return nil
 }
 
-func (p *placement) of(ref delivery.EmitterRef, kind, channel, name string) Ownership {
+func (p *placement) of(s *state, ref delivery.EmitterRef, kind, channel, name string) Ownership {
 	return Ownership{
 		Ref:       ref,
 		Kind:      kind,
@@ -59,16 +59,17 @@ func (p *placement) of(ref delivery.EmitterRef, kind, channel, name string) Owne
 		Owner:     p.owner,
 		NextOwner: p.nextOwner,
 		Epoch:     p.epoch,
-		Paused:    p.paused,
+		Paused:    s.stopped(p),
+		OwnPause:  p.paused,
 	}
 }
 
-func (e *emitter) ownership() Ownership {
-	return e.placement.of(e.ref(), KindEmitter, e.ch.spec.Name, e.name)
+func (e *emitter) ownership(s *state) Ownership {
+	return e.placement.of(s, e.ref(), KindEmitter, e.ch.spec.Name, e.name)
 }
 
-func (x *source) ownership() Ownership {
-	return x.placement.of(x.ref(), KindSource, x.channel, x.spec.Name)
+func (x *source) ownership(s *state) Ownership {
+	return x.placement.of(s, x.ref(), KindSource, x.channel, x.spec.Name)
 }
 
 func (e *emitter) edit(s *state) *placement {
@@ -133,7 +134,7 @@ func (s *state) eachOwned(items []command.Assignment, do func(owned, *command.As
 		switch o := s.owned(item.EmitterRef); {
 		case o == nil:
 			status = command.NoSuchEmitter
-		case o.ownership().Epoch != item.IfEpoch:
+		case o.ownership(s).Epoch != item.IfEpoch:
 			status = command.StaleEpoch
 		default:
 			status = do(o, item)
@@ -161,12 +162,12 @@ func (s *state) pause(p command.EmitterPause) command.PlainResult {
 	return command.PlainResult{Status: command.OK}
 }
 
-// timePause notes the start of a pause. At its end, it credits the time to the running retry budgets.
+// timePause notes the start of a pause or a hold. Once both have ended, it credits the time to the running retry budgets.
 func (s *state) timePause(e *emitter) {
-	switch {
-	case e.paused && e.pausedAt == 0:
+	switch stopped := s.stopped(&e.placement); {
+	case stopped && e.pausedAt == 0:
 		e.pausedAt = s.stamp
-	case !e.paused && e.pausedAt != 0:
+	case !stopped && e.pausedAt != 0:
 		for _, t := range e.retries {
 			// This budget has ended, and a credit would give the batch another attempt after every pause.
 			if e.exhausted(t) {
@@ -203,7 +204,8 @@ type Ownership struct {
 	Owner               string
 	NextOwner           string // the target of a pending handover, or ""
 	Epoch               uint64
-	Paused              bool
+	Paused              bool // by an operator, or because the cluster is held
+	OwnPause            bool // by an operator
 }
 
 // Ownerships lists the emitters in the order of Emitters, and then the sources.
@@ -214,11 +216,11 @@ func (m *Machine) Ownerships() (all []Ownership) {
 	all = slices.Grow(all, len(m.mu.byName))
 	for _, c := range m.mu.byName {
 		for _, e := range c.emitters {
-			all = append(all, e.ownership())
+			all = append(all, e.ownership(m.mu.state))
 		}
 	}
 	for _, x := range m.mu.sources {
-		all = append(all, x.ownership())
+		all = append(all, x.ownership(m.mu.state))
 	}
 	return all
 }
@@ -230,12 +232,12 @@ func (m *Machine) OwnershipsIn(channelIndex uint64) (all []Ownership) {
 
 	if channelIndex == 0 {
 		for _, x := range m.mu.sources {
-			all = append(all, x.ownership())
+			all = append(all, x.ownership(m.mu.state))
 		}
 	}
 	if c := m.mu.channels[channelIndex]; c != nil {
 		for _, e := range c.emitters {
-			all = append(all, e.ownership())
+			all = append(all, e.ownership(m.mu.state))
 		}
 	}
 	return all
@@ -266,10 +268,10 @@ func (m *Machine) Ownership(ref delivery.EmitterRef) (Ownership, bool) {
 	if o == nil {
 		return Ownership{}, false
 	}
-	return o.ownership(), true
+	return o.ownership(m.mu.state), true
 }
 
-// OwnersIndex returns an index that covers every ownership change and purge applied here. It is the index of the last
+// OwnersIndex returns an index that covers every ownership change, purge and hold applied here. It is the index of the last
 // of those, or the index at which the state was loaded.
 func (m *Machine) OwnersIndex() uint64 {
 	m.mu.RLock()

@@ -50,7 +50,7 @@ func (s *state) purgeUpTo(e *emitter, last uint64) (counts command.PurgeCounts) 
 }
 
 func (s *state) purgeSelected(e *emitter, last uint64, selected *command.PurgeSelection) command.PlainResult {
-	if !e.paused || e.pausedAt != selected.PausedAt {
+	if !s.stopped(&e.placement) || e.pausedAt != selected.PausedAt {
 		return command.PlainResult{Status: command.StaleSpec}
 	}
 

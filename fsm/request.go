@@ -20,11 +20,13 @@ import (
 // requestFormat is the version of the request format that this binary reads (docs/internals/format/request.md).
 const requestFormat = 1
 
-// applyRequest applies a request with new events, unless a restore is holding the channel. For a source's request, fence
-// can give another reason to reject it. For a producer's request, fence is nil.
+// applyRequest applies a request with new events, unless the cluster is held or a restore is holding the channel. For a source's
+// request, fence can give another reason to reject it. For a producer's request, fence is nil.
 func (s *state) applyRequest(body []byte, fence func(*channel) command.Status) (command.RequestResult, error) {
-	return s.applyEvents(body, func(c *channel, _ *event.Request) command.Status {
+	res, err := s.applyEvents(body, func(c *channel, _ *event.Request) command.Status {
 		switch {
+		case s.held():
+			return command.Held
 		case c.restore.Holds:
 			return command.Restoring
 		case fence != nil:
@@ -32,6 +34,12 @@ func (s *state) applyRequest(body []byte, fence func(*channel) command.Status) (
 		}
 		return command.OK
 	})
+
+	// The operator may yet create the channel, so its producer must not give up.
+	if res.Status == command.NoSuchChannel && s.held() {
+		res.Status = command.Held
+	}
+	return res, err
 }
 
 // requestFence returns OK, or the reason why a channel must not take a request.

@@ -156,7 +156,7 @@ func (s *state) pauseRestored(c *channel, emitters []string) {
 	}
 	for _, want := range c.spec.Sources {
 		x := s.sources.named(c.spec.Name, want.Name)
-		s.pause(command.EmitterPause{EmitterRef: x.ownership().Ref, Paused: true})
+		s.pause(command.EmitterPause{EmitterRef: x.ref(), Paused: true})
 	}
 }
 

@@ -147,7 +147,7 @@ func (m *Machine) Sources() (all []SourceInfo) {
 	defer m.mu.RUnlock()
 
 	for _, x := range m.mu.sources {
-		all = append(all, x.info())
+		all = append(all, x.info(m.mu.state))
 	}
 	return all
 }
@@ -161,7 +161,7 @@ func (m *Machine) Source(index uint64) (SourceInfo, bool) {
 	if x == nil {
 		return SourceInfo{}, false
 	}
-	return x.info(), true
+	return x.info(m.mu.state), true
 }
 
 // ResumePoint returns a source and its offsets as of the same request. It reports false for a removed source.
@@ -173,12 +173,12 @@ func (m *Machine) ResumePoint(index uint64) (SourceInfo, []command.PartitionOffs
 	if x == nil || !x.active {
 		return SourceInfo{}, nil, false
 	}
-	return x.info(), m.mu.channels[x.channelIndex].offsetsOf(x.spec.Name), true
+	return x.info(m.mu.state), m.mu.channels[x.channelIndex].offsetsOf(x.spec.Name), true
 }
 
-func (x *source) info() SourceInfo {
+func (x *source) info(s *state) SourceInfo {
 	return SourceInfo{
-		Ownership:      x.ownership(),
+		Ownership:      x.ownership(s),
 		SourceProgress: x.progress,
 		Index:          x.index,
 		ChannelIndex:   x.channelIndex,

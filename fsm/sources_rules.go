@@ -92,8 +92,8 @@ func (s *state) beginSource(x *source, c *channel) {
 	}
 }
 
-// removeSources removes the sources of c that do not stay, with their offsets. A paused source gets no cleanup, because
-// another cluster may be reading in its place.
+// removeSources removes the sources of c that do not stay, with their offsets. A source that is paused or held gets no cleanup,
+// because another cluster may be reading in its place.
 func (s *state) removeSources(c *channel, stays func(name string) bool) {
 	for _, x := range slices.Clone(s.sources) {
 		if !x.active || x.channelIndex != c.index || stays(x.spec.Name) {
@@ -110,7 +110,7 @@ func (s *state) removeSources(c *channel, stays func(name string) bool) {
 		x.active = false
 		x.removedAt = s.stamp
 		s.changeGap(x, Gap{})
-		if x.paused {
+		if s.stopped(&x.placement) {
 			s.dropSource(x)
 		}
 	}

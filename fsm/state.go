@@ -60,6 +60,7 @@ type state struct {
 	changes []period // oldest first
 
 	newOffsetsGuardedUntil int64 // a stamp, or 0; see offsetguard.go
+	heldSince              int64 // a stamp, or 0; see hold.go
 
 	dedupBound uint64     // bytes that the ids of all channels may take
 	remembered dedupTotal // follows from the rows
@@ -75,7 +76,7 @@ type state struct {
 
 	acceptedBytes uint64 // backs AcceptedBytes; not replicated
 
-	// owners backs OwnersIndex. moved is set if the current entry changed an owner, purged, or began a timeline. Neither is replicated.
+	// owners backs OwnersIndex. moved is set if the current entry changed an owner, purged, or began a timeline or a hold. Neither is replicated.
 	owners uint64
 	moved  bool
 }

@@ -187,7 +187,7 @@ func (m *Machine) PluginEpoch(ref delivery.EmitterRef, epoch uint64) uint64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 
-	if o := m.mu.owned(ref); o == nil || o.ownership().Epoch != epoch {
+	if o := m.mu.owned(ref); o == nil || o.ownership(m.mu.state).Epoch != epoch {
 		return epoch
 	}
 	return epoch + m.mu.newestTimeline().base

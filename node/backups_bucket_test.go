@@ -439,6 +439,7 @@ func TestBucketRestoreOfAnOldMomentOntoALogInABucketDeliversPendingEvents(t *tes
 		fresh.until(func() bool { return fresh.node.ready() == nil })
 		time.Sleep(3 * time.Minute)
 		require.WithinDuration(t, time.Now(), fresh.node.cluster.Now(), time.Hour)
+		fresh.post("/v1/cluster/resume", "")
 		fresh.post("/v1/emitters/orders/out/resume", "")
 		fresh.untilSaved()
 		require.Contains(t, fresh.stdout.String(), `"pending"`)

@@ -179,7 +179,7 @@ func TestRestoredStateEqualsTheLogAtTheIndexOfTheBackup(t *testing.T) {
 	})
 }
 
-func TestRestorePausesEmittersBeforeTheNodeStarts(t *testing.T) {
+func TestRestoreHoldsTheClusterBeforeTheNodeStarts(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {
 		for _, noPause := range []bool{false, true} {
@@ -188,14 +188,14 @@ func TestRestorePausesEmittersBeforeTheNodeStarts(t *testing.T) {
 			require.NoError(t, err)
 			s, err := storage.OpenOffline(cfg, nil)
 			require.NoError(t, err)
-			require.Equal(t, !noPause, s.Machine.Emitters()[0].Paused)
+			require.Equal(t, !noPause, s.Machine.Held())
 			require.EqualValues(t, 3, s.Machine.Overview().Pending)
 			require.Equal(t, "ada", s.Machine.Audit(fsm.AuditQuery{Action: "cluster.restore", Limit: 1})[0].Actor)
 			require.NoError(t, s.CloseOffline())
 
 			fresh := startExposed(t, cfg)
 			if !noPause {
-				fresh.post("/v1/emitters/orders/out/resume", "")
+				fresh.post("/v1/cluster/resume", "")
 			}
 			fresh.post("/v1/channels/orders/events", `"four"`+"\n")
 			fresh.until(func() bool { return fresh.node.machine.Overview().Pending <= 1 }) // "four" may start a batch

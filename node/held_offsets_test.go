@@ -16,10 +16,11 @@ import (
 	"penstock/node/storage/backup"
 )
 
-// rollbacks fill a data directory with a cluster of the first feature level that has the channel "orders", and give it a new history.
+// rollbacks fill a data directory with a cluster of the first feature level that has the channel "orders", and give it a new history
+// without a hold.
 var rollbacks = map[string]func(*testing.T, config.Config){
 	"a restore": func(t *testing.T, cfg config.Config) {
-		_, err := restoreFrom(cfg, backupFixture(t), backup.RestoreOptions{})
+		_, err := restoreFrom(cfg, backupFixture(t), backup.RestoreOptions{NoPause: true})
 		require.NoError(t, err)
 	},
 	"a recovery": func(t *testing.T, cfg config.Config) {
@@ -29,7 +30,7 @@ var rollbacks = map[string]func(*testing.T, config.Config){
 		e.putChannel("orders")
 		e.end()
 
-		report, err := storage.Recover(cfg, storage.RecoverOptions{Do: true})
+		report, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, NoPause: true})
 		require.NoError(t, err)
 		require.Equal(t, cfg.Cluster.MaxFeatureLevel == 0, report.RaisesLevel)
 	},

@@ -214,10 +214,25 @@ var troubles = []trouble{
 		says:     []string{"n2"},
 	},
 	{
-		name: "a producer goes on after a recovery",
+		name: "a recovered cluster is not resumed",
 		begin: func(p *pilot) {
 			p.nodes[0].stop()
 			_, err := storage.Recover(p.nodes[0].cfg, storage.RecoverOptions{Do: true})
+			require.NoError(p.t, err)
+			p.startNode(0)
+			p.awaitReady(0)
+		},
+		fix:      func(p *pilot) { p.must("POST /v1/cluster/resume", "") },
+		within:   failureNamedWithin,
+		kind:     "cluster-held",
+		severity: apitype.Critical,
+		says:     []string{"penstock cluster resume", "After a restore"},
+	},
+	{
+		name: "a producer goes on after a recovery",
+		begin: func(p *pilot) {
+			p.nodes[0].stop()
+			_, err := storage.Recover(p.nodes[0].cfg, storage.RecoverOptions{Do: true, NoPause: true})
 			require.NoError(p.t, err)
 			p.startNode(0)
 			p.awaitReady(0)

@@ -72,7 +72,7 @@ func TestRecoverTakesAStateAheadOfItsLog(t *testing.T) {
 			require.NoError(t, err)
 			require.Less(t, plan.LastIndex, plan.State)
 			require.Equal(t, plan.State, plan.Holes[len(plan.Holes)-1].Last)
-			done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
+			done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, NoPause: true, Actor: "ops"})
 			require.NoError(t, err)
 			require.Equal(t, plan.State+1, done.ConfigIndex)
 			for range 2 {

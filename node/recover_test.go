@@ -99,7 +99,7 @@ func TestAClusterOfOneStartsAfterItsLogWasCut(t *testing.T) {
 		lost := damageEvents(t, cfg)
 		require.NoError(t, os.Remove(filepath.Join(cfg.Node.DataDir, "fsm.db"))) // as if the last checkpoint were older than the damage
 
-		done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Actor: "ops"})
+		done, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, NoPause: true, Actor: "ops"})
 		require.NoError(t, err)
 		require.Equal(t, lost, done.CutAt)
 		require.Greater(t, done.LastIndex, lost+1)
@@ -302,7 +302,7 @@ func TestARecoveredCopyOfADiskOverwritesNoDeliveredFile(t *testing.T) {
 		for _, prefix := range []string{"first", "second"} {
 			require.NoError(t, os.RemoveAll(cfg.Node.DataDir))
 			require.NoError(t, os.CopyFS(cfg.Node.DataDir, os.DirFS(olderCopy)))
-			_, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, Reason: "an older copy of the disk"})
+			_, err := storage.Recover(cfg, storage.RecoverOptions{Do: true, NoPause: true, Reason: "an older copy of the disk"})
 			require.NoError(t, err)
 			runAndSend(prefix)
 		}

@@ -117,7 +117,7 @@ func TestWarmCopyDeliversAfterAllVotersAreLost(t *testing.T) {
 			}
 		})
 		warm.stop()
-		report, err := storage.Recover(warm.cfg, storage.RecoverOptions{Do: true, Reason: "the first region is lost"})
+		report, err := storage.Recover(warm.cfg, storage.RecoverOptions{Do: true, NoPause: true, Reason: "the first region is lost"})
 		require.NoError(t, err)
 		require.Empty(t, report.Holes)
 		warm.cfg.Cluster.Seeds = []string{warm.cfg.Node.Gossip}

@@ -143,4 +143,6 @@ type PauseState struct {
 	Emitter string `json:"emitter,omitempty"`
 	Paused  bool   `json:"paused"`
 	Source  string `json:"source,omitempty"`
+	// Held means that the whole cluster is held, so the emitter or source stays stopped even without a pause of its own.
+	Held bool `json:"held,omitempty"`
 }

@@ -22,6 +22,8 @@ type Cluster struct {
 	Installs     uint64 `json:"installs"` // snapshots that this node has installed since it started
 	Lease        bool   `json:"lease"`
 	FeatureLevel uint64 `json:"feature_level"`
+	// Held means that the cluster accepts and sends no events, because it has not been resumed since a restore or a recovery.
+	Held bool `json:"held,omitempty"`
 	// InDoubt means that this node may lack acknowledged entries. It does not vote or lead until it has caught up.
 	InDoubt bool `json:"in_doubt"`
 	// DamagedEntries counts the entries of this node's log that await repair.
@@ -127,4 +129,10 @@ type DedupRequest struct {
 type Health struct {
 	NodeID string `json:"node_id"`
 	Status string `json:"status"` // ok | ready
+}
+
+// Resumed is the result of ending the hold after a restore or a recovery.
+type Resumed struct {
+	// WasHeld is false if there was no hold, so that nothing has changed.
+	WasHeld bool `json:"was_held"`
 }

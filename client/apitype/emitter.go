@@ -16,6 +16,7 @@ const (
 	EmitterDown     = "down"     // every request fails
 	EmitterBlocked  = "blocked"  // Penstock itself cannot make progress
 	EmitterPaused   = "paused"
+	EmitterHeld     = "held"    // the whole cluster is held after a restore or a recovery
 	EmitterUnknown  = "unknown" // it is starting, or its owner does not respond
 )
 

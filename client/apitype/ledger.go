@@ -34,9 +34,13 @@ type LedgerRow struct {
 	Parked   uint64 `json:"parked,omitempty"`
 	Balanced bool   `json:"balanced"`
 	Paused   bool   `json:"paused,omitempty"`   // by an operator
+	Held     bool   `json:"held,omitempty"`     // the whole cluster is held after a restore or a recovery
 	Draining bool   `json:"draining,omitempty"` // takes no new events
 	Removed  bool   `json:"removed,omitempty"`  // no longer in the spec; these are its final counts
 }
+
+// Stopped reports whether the emitter sends nothing, because it is paused or the cluster is held.
+func (r LedgerRow) Stopped() bool { return r.Paused || r.Held }
 
 // Sum adds up the deliveries in all states. It equals Accepted if the row is balanced.
 func (r LedgerRow) Sum() uint64 {

@@ -31,6 +31,7 @@ const (
 	KindShuttingDown    = "shutting-down"
 	KindNotReady        = "not-ready"
 	KindStarting        = "starting"
+	KindClusterHeld     = "cluster-held"
 	KindStandby         = "standby"
 	KindInternal        = "internal"
 )

@@ -170,7 +170,7 @@ func (a *app) withFetched(ctx context.Context, cfg config.Config, request chain.
 		}
 		if len(fetched.Ignored) > 0 {
 			a.notef("warning: ignored %s that the cluster in the newest full backup did not write, such as %s: find out who can write to the bucket, "+
-				"and check the restored channels with `penstock channel diff` before you resume them",
+				"and check the restored channels with `penstock channel diff` before you resume the cluster",
 				humanize.Count(len(fetched.Ignored), "object"), fetched.Ignored[0])
 		}
 		if len(fetched.Uncompared) > 0 {

@@ -132,7 +132,7 @@ func TestChannelRestoreToAChosenMomentRefusesABucketWithForeignObjects(t *testin
 	require.Contains(t, errs, "may be forged")
 }
 
-func TestRestoreFromABucketWithForeignObjectsMustPause(t *testing.T) {
+func TestRestoreFromABucketWithForeignObjectsMustBeHeld(t *testing.T) {
 	b := newChainBucket(t)
 	for key, data := range b.objects {
 		b.upload(key, data)
@@ -150,7 +150,7 @@ func TestRestoreFromABucketWithForeignObjectsMustPause(t *testing.T) {
 
 	code, out, errs := cli(t, nil, "", restore...)
 	require.Zero(t, code, errs)
-	require.Contains(t, out, "paused:")
+	require.Regexp(t, `comes up: +held`, out)
 	require.Contains(t, errs, "penstock channel diff")
 }
 

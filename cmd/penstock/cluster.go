@@ -24,6 +24,7 @@ func (a *app) clusterCommand() *cobra.Command {
 		a.clusterDedupBoundCommand(),
 		a.clusterConfirmTimeCommand(),
 		a.clusterRecoverCommand(),
+		a.clusterResumeCommand(),
 		a.clusterKeygenCommand(),
 		a.clusterInitCommand(),
 	)

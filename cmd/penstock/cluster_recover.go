@@ -17,7 +17,7 @@ import (
 func (a *app) clusterRecoverCommand() *cobra.Command {
 	var reason string
 	var settings *settingFlags
-	var yes, ignoreBackup bool
+	var yes, ignoreBackup, noPause bool
 	var cutUnknown uint64
 	c := &cobra.Command{
 		Use:   "recover --config FILE",
@@ -28,6 +28,7 @@ Pass the configuration and flags of that node's "penstock server".
 
 Run it on the survivor with the longest log (compare "log LAST"). Then set cluster.seeds to this node and start it.
 The cluster gets a new id, so the other nodes must join again, with new ids and empty data directories.
+It comes up held: it rejects events and sends nothing until you run "penstock cluster resume".
 
 With backup.s3, the plan compares the disk with the backup, which needs the bucket's credentials. If the backup is newer,
 restore it instead. The command refuses to lose its entries, or to go on without the comparison, unless you add --ignore-backup.
@@ -52,6 +53,7 @@ directory and add it again.`,
 			report, err := storage.Recover(cfg, storage.RecoverOptions{
 				Do:           yes,
 				CutUnknown:   cutUnknown,
+				NoPause:      noPause,
 				IgnoreBackup: ignoreBackup,
 				Actor:        localActor(),
 				Reason:       reason,
@@ -73,6 +75,7 @@ directory and add it again.`,
 
 	settings = addSettingFlags(c, a.getenv("PENSTOCK_CONFIG"))
 	c.Flags().BoolVar(&yes, "yes", false, "apply the plan")
+	c.Flags().BoolVar(&noPause, "no-pause", false, noPauseHelp)
 	c.Flags().BoolVar(&ignoreBackup, "ignore-backup", false, "recover even if the backup in backup.s3 is newer than this disk, or can't be listed")
 	c.Flags().Uint64Var(&cutUnknown, "cut-unknown", 0, "index of an entry that no available version can read; it and all later entries are dropped")
 	c.Flags().StringVar(&reason, "reason", "", "reason to record in the report and the audit trail")
@@ -101,7 +104,12 @@ func printRecovery(w io.Writer, r *storage.RecoverReport) {
 		row(w, "backup:", describeBackupCheck(*r.Backup))
 	}
 	if r.RaisesLevel {
-		row(w, "feature level:", "rises to 2, which 0.3.0 can't open; to prevent that, run this command with PENSTOCK_CLUSTER_MAX_FEATURE_LEVEL=1")
+		row(w, "feature level:", "rises to 2, which 0.3.0 can't open; to prevent that, run this command with --no-pause and PENSTOCK_CLUSTER_MAX_FEATURE_LEVEL=1")
+	}
+	if r.CannotHold {
+		row(w, "comes up:", "NOT HELD, because cluster.max_feature_level is 1: remove that setting, or recover with --no-pause")
+	} else {
+		row(w, "comes up:", describeHold(r.Held))
 	}
 
 	row(w, "voters:", strings.Join(r.Voters, ", ")+" -> "+r.Node+" alone")
@@ -118,6 +126,8 @@ func printRecovery(w io.Writer, r *storage.RecoverReport) {
 		if r.DamagedLog != "" {
 			row(w, "damaged log:", r.DamagedLog+" (delete it when you no longer need it)")
 		}
+		row(w, "next:", "start this node, with only itself in cluster.seeds; add other nodes with `penstock cluster join ID --voter`")
+		printStepsAfterStart(w, r.Held)
 	}
 }
 

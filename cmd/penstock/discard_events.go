@@ -75,11 +75,11 @@ func (d eventDiscard) find(ctx context.Context, ref eventRef) (string, error) {
 		return "", err
 	}
 	alone := found.DeadLetterID != "" && found.StuckEvents <= 1
-	if alone && !(emitter.Ledger.Paused && d.canPurge(ctx, event)) {
+	if alone && !(emitter.Ledger.Stopped() && d.canPurge(ctx, event)) {
 		return found.DeadLetterID, nil
 	}
 
-	if !emitter.Ledger.Paused {
+	if !emitter.Ledger.Stopped() {
 		state := "is pending"
 		if found.StuckEvents > 1 {
 			state = "is in a batch of " + humanize.Count(found.StuckEvents, "event")

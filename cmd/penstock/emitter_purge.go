@@ -57,7 +57,7 @@ func (a *app) purge(ctx context.Context, c *client.Client, t target, r apitype.P
 
 	// The node checks this too, but only after the operator has answered the question.
 	if r.PendingSelector != (apitype.PendingSelector{}) {
-		if e, err := c.Emitter(ctx, t.channel, t.emitter); err == nil && !e.Ledger.Paused {
+		if e, err := c.Emitter(ctx, t.channel, t.emitter); err == nil && !e.Ledger.Stopped() {
 			return fmt.Errorf("a purge with a selection needs a paused emitter; run `penstock emitter pause %s` first", t)
 		}
 	}

@@ -109,6 +109,8 @@ func ledgerTable(w io.Writer, ledgers []apitype.Ledger) {
 				owner = "(removed)"
 			case e.Paused:
 				owner += " (paused)"
+			case e.Held:
+				owner += " (held)"
 			case e.Draining:
 				owner += " (draining)"
 			}

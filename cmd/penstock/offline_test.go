@@ -27,6 +27,26 @@ func TestOfflineCommandsTakeTheFlagsOfServerAndNeedNoDNS(t *testing.T) {
 	require.Contains(t, errs, "want a name that resolves")
 }
 
+func TestRestoreAndRecoverSayWhetherTheClusterComesUpHeld(t *testing.T) {
+	const pin = " --set cluster.max_feature_level=1"
+	dir := t.TempDir()
+	run := func(command string, want int) string {
+		flags := []string{"--id", "n1", "--data-dir", dir, "--set", "wal.storage=disk", "--set", "wal.segment_bytes=1MiB"}
+		code, out, errs := cli(t, nil, plainBackup(t), append(strings.Fields(command), flags...)...)
+		require.Equal(t, want, code, errs)
+		return out + errs
+	}
+
+	require.Contains(t, run("restore --from -"+pin, exitFailed), "remove that setting, or pass --no-pause")
+	require.Regexp(t, `comes up: +live`, run("restore --from - --no-pause"+pin, 0))
+
+	require.Regexp(t, `comes up: +NOT HELD`, run("cluster recover"+pin, exitFailed))
+	require.Contains(t, run("cluster recover --yes"+pin, exitFailed), "remove that setting, or pass --no-pause")
+	require.Regexp(t, `comes up: +held`, run("cluster recover", exitFailed))
+	require.Regexp(t, "then: .*run `penstock cluster resume`", run("cluster recover --yes", 0))
+	require.NotContains(t, run("cluster recover --yes --no-pause", 0), "cluster resume")
+}
+
 func TestOfflineCommandsDoNotWriteAsRootToAnotherUsersDirectory(t *testing.T) {
 	dir := t.TempDir()
 	if os.Geteuid() == 0 {

@@ -34,6 +34,7 @@ var tints = map[string]tint{
 	apitype.EmitterFailing:  yellow,
 	apitype.EmitterSlowed:   yellow,
 	apitype.EmitterPaused:   yellow,
+	apitype.EmitterHeld:     yellow,
 	apitype.EmitterUnknown:  yellow,
 	apitype.EmitterParked:   red,
 	apitype.EmitterDown:     red,

@@ -42,14 +42,17 @@ func (a *app) toggleCommand(f toggle, verb, help string, value bool) *cobra.Comm
 				return usageError{fmt.Errorf("%q: want %s", list[0], target)}
 			}
 
-			return a.withClient(func(c *client.Client) error {
-				if !named {
-					return f.setAll(a, cmd, c, channel, value, reason)
+			return a.withClient(func(c *client.Client) (err error) {
+				if named {
+					err = f.setOne(a, cmd, c, channel, name, value, reason)
+				} else {
+					err = f.setAll(a, cmd, c, channel, value, reason)
 				}
-				if err := f.set(cmd.Context(), c, channel, name, value, reason); err != nil {
-					return err
+
+				if err == nil && !value {
+					a.noteHold(cmd.Context(), c, channel)
 				}
-				return a.print(map[string]any{"channel": channel, f.kind: name, f.name: value}, func(w io.Writer) { row(w, verb, list[0], f.done) })
+				return err
 			})
 		},
 	}
@@ -64,6 +67,16 @@ func (f toggle) set(ctx context.Context, c *client.Client, channel, name string,
 		return f.on(c, ctx, channel, name, reason)
 	}
 	return f.off(c, ctx, channel, name, reason)
+}
+
+// setOne is set for a command, which prints the result.
+func (f toggle) setOne(a *app, cmd *cobra.Command, c *client.Client, channel, name string, value bool, reason string) error {
+	if err := f.set(cmd.Context(), c, channel, name, value, reason); err != nil {
+		return err
+	}
+	return a.print(map[string]any{"channel": channel, f.kind: name, f.name: value}, func(w io.Writer) {
+		row(w, cmd.Name(), channel+"/"+name, f.done)
+	})
 }
 
 // setAll sets the value on everything in the channel. It stops at the first error, and prints what it has changed so far.

@@ -34,7 +34,8 @@ directories and add each with "penstock cluster join ID --voter". Do not restore
 
 --from-bucket reads the continuous backup under backup.s3: its newest restore point, or the one that --before selects.
 
-All emitters and sources are paused, because the old cluster may still be delivering. If a restore fails, run it again.`,
+The cluster comes up held: it rejects events and sends nothing until you run "penstock cluster resume".
+If a restore fails, run it again.`,
 	}
 
 	settings := addSettingFlags(c, a.getenv("PENSTOCK_CONFIG"))
@@ -78,7 +79,7 @@ All emitters and sources are paused, because the old cluster may still be delive
 
 	c.Flags().BoolVar(&fromBucket, "from-bucket", false, "restore from the bucket that backup.s3 names")
 	c.Flags().StringVar(&from, "from", "", "the backup file, or - for standard input")
-	c.Flags().BoolVar(&opts.NoPause, "no-pause", false, "do not pause the emitters; use this only if the old cluster is gone")
+	c.Flags().BoolVar(&opts.NoPause, "no-pause", false, noPauseHelp)
 	c.Flags().StringVar(&opts.Reason, "reason", "", "reason to record in the audit trail")
 	return c
 }
@@ -100,13 +101,13 @@ func (a *app) restoreFromBucket(ctx context.Context, cfg config.Config, moment *
 		return report, err
 	}
 
-	// Check the data directory first, because the download can take minutes.
-	if err := storage.CheckRestoreTarget(cfg, storage.Host{}); err != nil {
+	// Check the settings and the data directory first, because the download can take minutes.
+	if err := storage.CheckRestore(cfg, storage.Host{}, opts); err != nil {
 		return report, err
 	}
 
 	err = a.withFetched(ctx, cfg, request, func(fetched *chain.Fetched, in io.Reader) (err error) {
-		// Forged emitters could send the node's secrets away as soon as it starts. A paused restore stays possible, or one
+		// Forged emitters could send the node's secrets away as soon as it starts. A held restore stays possible, or one
 		// stray object could block a recovery.
 		if err := fetched.CheckOneWriter(); err != nil && opts.NoPause {
 			return fmt.Errorf("%w; to restore it for a review, leave out --no-pause", err)
@@ -132,17 +133,13 @@ func (a *app) printRestore(cfg config.Config, report storage.RestoreReport) erro
 	return a.print(report, func(w io.Writer) {
 		printBackup(w, report.Summary)
 		row(w, "restored as:", fmt.Sprintf("cluster %s %s, node %s", cfg.Cluster.Name, report.NewClusterID, cfg.Node.ID))
-		for _, emitter := range report.Paused {
-			row(w, "paused:", emitter)
-		}
+		row(w, "comes up:", describeHold(report.Held))
 
 		next := "start this node"
 		if !cfg.Single() {
 			next += "; add other nodes with `penstock cluster join ID --voter`"
 		}
 		row(w, "next:", next)
-		if len(report.Paused) > 0 {
-			row(w, "then:", `make sure that the old cluster is stopped, and follow "After a restore" in docs/operate/recover.md before you resume emitters and sources`)
-		}
+		printStepsAfterStart(w, report.Held)
 	})
 }

@@ -55,6 +55,7 @@ groups:
             {{- else if eq $kind "checkpoint-damaged" }}A node found its saved state damaged, so its disk is suspect.
             {{- else if eq $kind "cleanup-abandoned" }}A removed source has left resources behind in the other system.
             {{- else if eq $kind "clock-wrong" }}A node's clock differs from those of the other nodes.
+            {{- else if eq $kind "cluster-held" }}The cluster is held after a restore or a recovery, so it accepts and sends no events.
             {{- else if eq $kind "credentials-rejected" }}The emitter's credentials are being rejected, or cannot be loaded.
             {{- else if eq $kind "dead-letters" }}Events could not be delivered, and have become dead letters.
             {{- else if eq $kind "deliveries-lost" }}Deliveries on an at-most-once channel have failed, and their events are lost.

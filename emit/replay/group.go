@@ -70,11 +70,6 @@ func (g *letterGroup) all(state emit.ReplayState, detail string) {
 	}
 }
 
-// PausedDetail returns the status detail for a replay blocked by a paused emitter.
-func PausedDetail(emitter string) string {
-	return "not sent: the emitter " + emitter + " is paused; resume it first"
-}
-
 // buildBatch builds the group's batch under the original batch id. It keeps only the order keys of the events and not their
 // payloads, because the group may wait for a long time. It fails if the channel needs those keys and they cannot be read.
 func (g *letterGroup) buildBatch(ctx context.Context) error {
@@ -142,8 +137,8 @@ func (g *letterGroup) send(ctx context.Context, turn *Turn) error {
 // Ready implements Supplier. It closes filtered letters, because they need their turn but no attempt.
 func (g *letterGroup) Ready() error {
 	if g.deps.Paused != nil {
-		if name := g.deps.Paused(); name != "" {
-			g.all(emit.ReplayForbidden, PausedDetail(name))
+		if detail := g.deps.Paused(); detail != "" {
+			g.all(emit.ReplayForbidden, detail)
 			return errStatusesSet
 		}
 	}

@@ -694,7 +694,7 @@ func TestNothingIsReplayedWhileAnEmitterIsPaused(t *testing.T) {
 		// The pause begins after the first attempt. It forbids the second letter, and the third is ordered behind that one.
 		r.deps.Paused = func() string {
 			if len(w.sentIDs()) > 0 {
-				return "archive"
+				return "archive is paused"
 			}
 			return ""
 		}

@@ -29,7 +29,7 @@ type Deps struct {
 
 // Gates decide whether a replay may send to an emitter.
 type Gates struct {
-	// Paused, if set, is called before each attempt. It names the paused emitter that blocks it, or is "".
+	// Paused, if set, is called before each attempt. It returns the status detail if a pause blocks it, and "" otherwise.
 	Paused func() string
 	// Choose, if set, returns a Choice for each letter of a manual replay. Scheduled replays need none, because they
 	// send only what the emitter has selected before.

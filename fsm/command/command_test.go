@@ -128,6 +128,7 @@ func samples() map[string]Command {
 			Originals: []Original{{Copy: 299, Seq: 200}, {Copy: 299, Seq: 2}},
 		},
 		"timeline":       Timeline{ID: [16]byte{1, 15: 16}, Wall: 1 << 60},
+		"hold":           Hold{Held: true},
 		"offset-guard":   OffsetGuard{At: 1 << 60},
 		"offset-release": OffsetRelease{Channel: "orders", Source: "app", Partition: "p", WholeSource: true},
 		"checked-put":    CheckedPut{Put: ChannelPut{Spec: []byte(`{"name":"orders"}`), IfVersion: 300, Discard: true}},

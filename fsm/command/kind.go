@@ -49,6 +49,7 @@ const (
 	KindOffsetGuard    Kind = 40
 	KindOffsetRelease  Kind = 41
 	KindTimeline       Kind = 42
+	KindHold           Kind = 43
 
 	LastKind Kind = iota // the number of lines above
 )
@@ -100,6 +101,7 @@ var kinds = [LastKind + 1]struct {
 	KindOffsetGuard:    {"offset-guard", decodeOffsetGuard},
 	KindOffsetRelease:  {"offset-release", decodeOffsetRelease},
 	KindTimeline:       {"timeline", decodeTimeline},
+	KindHold:           {"hold", decodeHold},
 }
 
 // String returns the name used in docs/internals/format/command.md.

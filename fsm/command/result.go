@@ -28,6 +28,7 @@ const (
 	NotNeeded       Status = 13 // the events of a carry are no longer needed, or have moved
 	Restoring       Status = 14 // a restore holds the channel, so it takes no new events yet
 	Conflict        Status = 15 // from feature level 2: the events in Dups reuse ids for other content, or a CheckedPut would miss events
+	Held            Status = 16 // from feature level 2: the cluster is held, so no channel takes new events
 )
 
 var statusNames = [...]string{
@@ -46,6 +47,7 @@ var statusNames = [...]string{
 	NotNeeded:       "not-needed",
 	Restoring:       "restoring",
 	Conflict:        "conflict",
+	Held:            "held",
 }
 
 // String returns the status's name.
@@ -257,7 +259,7 @@ func openResult(b []byte, want byte) (wire.Reader, Status, error) {
 	}
 
 	s := Status(b[2])
-	if s < OK || s > Conflict {
+	if s < OK || int(s) >= len(statusNames) {
 		return wire.Reader{}, 0, fmt.Errorf("decode result: status %d: %w", b[2], ErrUnknown)
 	}
 	return wire.NewReader(b[3:]), s, nil

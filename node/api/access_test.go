@@ -161,6 +161,7 @@ var mayDo = map[string]string{
 	"POST /v1/cluster/backup":                                 "", // admin and consumer
 	"POST /v1/cluster/backup/start":                           "admin",
 	"POST /v1/cluster/confirm-time":                           "admin",
+	"POST /v1/cluster/resume":                                 "admin",
 	"PUT /v1/cluster/dedup":                                   "operator admin",
 	"GET /metrics":                                            "viewer operator admin",
 	"POST /v1/channels/{channel}/inbound":                     "everybody",

@@ -55,7 +55,7 @@ func sourceRemovalWarnings(have, want *spec.Channel) []string {
 	var out []string
 	for _, name := range missingSources(have, want) {
 		warning := "this change removes source " + name + ", which is missing from the spec, so its position is deleted; " +
-			"unless the source is paused, that can also drop a replication slot with changes that were not read yet"
+			"unless the source is paused or the cluster is held, that can also drop a replication slot with changes that were not read yet"
 		if mayBeRenamed {
 			warning += "; a source with a new name starts over, and may deliver records again"
 		}

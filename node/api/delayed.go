@@ -59,6 +59,10 @@ func (a delayedAPI) list(r *http.Request) (apitype.DelayedPage, *problem) {
 	}
 
 	page, err := a.deps.Pending.List(ctx, emitters, selection, after, limit)
+	if errors.Is(err, pending.ErrPaused) && a.deps.Machine.Held() {
+		return apitype.DelayedPage{}, newProblem(http.StatusConflict, apitype.KindConflict, "not listed",
+			fsm.HeldText+"; meanwhile you can cancel delayed events, or look up one with penstock explain")
+	}
 	if errors.Is(err, pending.ErrPaused) {
 		return apitype.DelayedPage{}, newProblem(http.StatusConflict, apitype.KindConflict, "emitter is paused",
 			err.Error()+"; resume it, name another emitter, or look up one event with penstock explain")

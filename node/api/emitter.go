@@ -50,6 +50,8 @@ func (a statusAPI) retry(r *http.Request, in body[apitype.ReasonRequest]) (apity
 	}
 
 	switch {
+	case e.Held:
+		return out, a.reject(ctx, action, notWhileHeld("not retried"))
 	case e.Paused:
 		return out, a.reject(ctx, action, newProblem(http.StatusConflict, apitype.KindConflict, "not retried", "the emitter is paused; resume it").notCommitted())
 	case e.Owner == "":
@@ -85,6 +87,11 @@ func (a statusAPI) test(r *http.Request, in body[apitype.EmitterTestRequest]) (a
 	e, action, prob := a.emitterOfReason(ctx, r, req.Reason, prob, "emitter.test")
 	if prob != nil {
 		return apitype.EmitterTest{}, prob
+	}
+
+	// A plugin's test only connects, but any other sends an event.
+	if e.Held && e.Spec.Plugin == nil {
+		return apitype.EmitterTest{}, a.reject(ctx, action, notWhileHeld("not tested"))
 	}
 
 	var out apitype.EmitterTest

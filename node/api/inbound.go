@@ -120,7 +120,7 @@ func readWebhook(request *inbound.Request, body uploadBody, limits event.Limits)
 	return err
 }
 
-// unauthenticatedProblem is ingestProblem for the inbound URL. It omits the details of a failed read, which describe the cluster.
+// unauthenticatedProblem is ingestProblem for the inbound URL. It omits the details of a failed read or a hold, which describe the cluster.
 func (a inboundAPI) unauthenticatedProblem(err error) *problem {
 	if errors.Is(err, inbound.ErrBadChallenge) {
 		return badRequest(inbound.ErrBadChallenge.Error()).notCommitted()
@@ -136,7 +136,7 @@ func (a inboundAPI) unauthenticatedProblem(err error) *problem {
 	if errors.Is(err, signature.ErrNoPassword) {
 		return prob.dueTo(faultNoPassword)
 	}
-	if ingest.ReasonOf(err) == ingest.NotCaughtUp {
+	if reason := ingest.ReasonOf(err); reason == ingest.NotCaughtUp || reason == ingest.Held {
 		prob.Detail = ""
 	}
 	return prob

@@ -13,6 +13,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/event"
+	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/node/ingest"
 	"penstock/node/ingest/intake"
@@ -72,7 +73,7 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 		return nil, badRequest(err.Error()).notCommitted()
 	}
 
-	ch, prob := a.channel(ctx, r.PathValue("channel"))
+	ch, prob := a.receivingChannel(ctx, r.PathValue("channel"))
 	if prob != nil {
 		return nil, prob
 	}
@@ -101,6 +102,24 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 	response.Conflicting = listConflicts(receipt)
 	a.noteReusedIDs(r, &ch.Spec, response)
 	return response, nil
+}
+
+// receivingChannel looks up the channel of a producer's request, unless the cluster is held. It catches up before it rejects the
+// request, so that no node does that after the channel was created or the cluster resumed.
+func (a ingestAPI) receivingChannel(ctx context.Context, name string) (fsm.ChannelInfo, *problem) {
+	if !a.deps.Machine.Held() {
+		if ch, ok := a.deps.Machine.Channel(name); ok {
+			return ch, nil
+		}
+	}
+
+	if prob := a.readIndex(ctx); prob != nil {
+		return fsm.ChannelInfo{}, prob
+	}
+	if a.deps.Machine.Held() {
+		return fsm.ChannelInfo{}, a.ingestProblem(ingest.ErrHeld)
+	}
+	return a.localChannel(name)
 }
 
 // uploadProblem is readProblem for a body that a drain may interrupt.

@@ -36,6 +36,7 @@ var ingestProblems = map[ingest.Reason]struct {
 	ingest.DedupFull:      {http.StatusTooManyRequests, apitype.KindOverloaded, "dedup window full", 5 * time.Second},
 	ingest.SpecChanged:    {http.StatusServiceUnavailable, apitype.KindNotCommitted, "channel changing", 0},
 	ingest.Restoring:      {http.StatusServiceUnavailable, apitype.KindNotCommitted, "channel is being restored", time.Second},
+	ingest.Held:           {http.StatusServiceUnavailable, apitype.KindClusterHeld, "cluster is held", heldRetryAfter},
 	ingest.SecretUnusable: {http.StatusServiceUnavailable, apitype.KindNotReady, "signature not verified", 0},
 	ingest.NotInitialized: {http.StatusServiceUnavailable, apitype.KindNoLeader, "not ready", 0},
 }

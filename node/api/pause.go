@@ -50,8 +50,9 @@ func (a channelAPI) setPaused(r *http.Request, in body[apitype.ReasonRequest], k
 		Emitter: r.PathValue("emitter"),
 		Source:  r.PathValue("source"),
 		Paused:  paused,
+		Held:    a.deps.Machine.Held(),
 	}
-	if e.Paused == paused {
+	if e.OwnPause == paused {
 		return response, nil
 	}
 

@@ -58,7 +58,8 @@ func (a *API) noteRejection(w http.ResponseWriter, q *http.Request, r route, c *
 		key.channel = c.channel
 	}
 
-	if key.channel != "" {
+	// A hold has a finding of its own, and its rejections say nothing about the channel or its senders.
+	if key.channel != "" && recorder.problem.kind() != apitype.KindClusterHeld {
 		a.tellDiagnosis(q, c, key.reason, recorder.problem)
 	}
 

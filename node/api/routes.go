@@ -431,6 +431,15 @@ func (a *API) table() []route {
 			handle:  typedBody(nodes.confirmTime),
 		},
 		{
+			pattern: "POST /v1/cluster/resume",
+			need:    needAdmin,
+			query:   q("timeout"),
+			body:    maxSmallBody,
+			change:  true,
+			action:  "cluster.resume",
+			handle:  typedBody(nodes.resume),
+		},
+		{
 			pattern: "POST /v1/offsets/publish",
 			need:    needAdmin,
 			query:   q("reason", "timeout"),

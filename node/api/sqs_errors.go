@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 
 	"penstock/client/apitype"
@@ -36,6 +37,7 @@ var sqsRejections = map[ingest.Reason]sqsRejection{
 	ingest.QuotaFull:      {sqs.Throttled, apitype.KindOverloaded},
 	ingest.DedupFull:      {sqs.Throttled, apitype.KindOverloaded},
 	ingest.Restoring:      {sqs.Unavailable, apitype.KindNotCommitted},
+	ingest.Held:           {sqs.Unavailable, apitype.KindClusterHeld},
 	ingest.SpecChanged:    {sqs.Unavailable, apitype.KindNotCommitted},
 	ingest.NotInitialized: {sqs.Unavailable, apitype.KindNoLeader},
 }
@@ -112,6 +114,10 @@ func (c *sqsCall) ingestError(err error) error {
 	switch r := rejectionOfIngest(err); {
 	case ingest.ReasonOf(err) == ingest.Busy:
 		return c.noCore(err)
+	case ingest.ReasonOf(err) == ingest.Held: // The hold has a finding of its own.
+		c.metrics.rejections.count(rejection{c.channel, r.reason})
+		c.w.Header().Set("Retry-After", strconv.Itoa(int(heldRetryAfter.Seconds())))
+		return r.kind.Errorf("%v", err)
 	case c.channel != "" && slices.Contains(spaceReasons, ingest.ReasonOf(err)):
 		c.metrics.rejections.count(rejection{c.channel, r.reason})
 		c.tellDiagnosis(diagnose.Rejection{Reason: diagnose.ReasonFull, Limit: err.Error(), StorageFull: ingest.ReasonOf(err) == ingest.StorageFull})

@@ -25,8 +25,10 @@ var (
 // catch up first. A caller without the role gets the same response whether or not the queue exists. A send is admitted to
 // ingest here, as soon as its role has been checked.
 func (c *sqsCall) Queue(ctx context.Context, name string, use sqs.Use) (sqs.Queue, error) {
+	sendIsHeld := func() bool { return use == sqs.ToSend && c.deps.Machine.Held() }
+
 	q, ok := c.localQueue(name)
-	if !ok || (use != sqs.ToSend && use != sqs.ToWork) {
+	if !ok || sendIsHeld() || (use != sqs.ToSend && use != sqs.ToWork) {
 		if err := c.catchUp(ctx); err != nil {
 			return q, err
 		}
@@ -37,6 +39,12 @@ func (c *sqsCall) Queue(ctx context.Context, name string, use sqs.Use) (sqs.Queu
 		q.Channel = &spec.Channel{Name: sqs.ChannelOf(name)}
 	} else if use == sqs.ToSend {
 		c.channel = q.Channel.Name
+	}
+
+	// The role depends on the queue's channel, which may be missing until the operator has applied the specs. So this comes
+	// first, and every authenticated sender gets the same response.
+	if sendIsHeld() {
+		return q, c.ingestError(ingest.ErrHeld)
 	}
 
 	if lacking := c.lacks(use, name, q.Channel.Name); lacking != "" {

@@ -162,6 +162,7 @@ var stateInWords = map[string]string{
 	apitype.EmitterBehind:   "is behind",
 	apitype.EmitterDropping: "is dropping every event",
 	apitype.EmitterPaused:   "is paused",
+	apitype.EmitterHeld:     "is waiting for the cluster to be resumed",
 	apitype.EmitterUnknown:  "is starting, or its node is not responding",
 }
 

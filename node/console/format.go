@@ -51,7 +51,7 @@ func tone(state string) string {
 	case "poison":
 		return "poison"
 	case apitype.EmitterParked, apitype.EmitterFailing, apitype.EmitterSlowed, apitype.EmitterBehind, apitype.EmitterPaused, apitype.EmitterUnknown,
-		apitype.NodeNotReady, apitype.Warning, "rejected", "timeout":
+		apitype.EmitterHeld, apitype.NodeNotReady, apitype.Warning, "rejected", "timeout":
 		return "warn"
 	}
 	return "soft"

@@ -16,13 +16,13 @@ import (
 	"penstock/node/internal/testbed"
 )
 
-func TestAPauseByARestoreIsNotBlamedOnAnOperator(t *testing.T) {
+func TestAHoldIsNotBlamedOnAnOperator(t *testing.T) {
 	withThree(t, emit.Status{}, func(t *testing.T, c *three) {
-		ref := c.Emitter("orders", "crm").EmitterRef
-		c.Commit(command.AuditIntent{ID: [16]byte{1}, Actor: "ann", Action: "cluster.restore"}, command.EmitterPause{EmitterRef: ref, Paused: true})
-		require.Equal(t, "the restore from a backup has paused it", c.status(t, true).Emitters[0].Detail)
+		c.Commit(command.Feature{Level: fsm.HoldLevel}, command.Hold{Held: true})
+		require.Equal(t, apitype.EmitterHeld, c.status(t, true).Emitters[0].State)
+
 		c.Advance(time.Second)
-		c.Commit(command.EmitterPause{EmitterRef: ref}, command.EmitterPause{EmitterRef: ref, Paused: true})
+		c.Commit(command.EmitterPause{EmitterRef: c.Emitter("orders", "crm").EmitterRef, Paused: true})
 		require.Equal(t, "an operator has paused it", c.status(t, true).Emitters[0].Detail)
 	})
 }

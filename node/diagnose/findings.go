@@ -33,6 +33,7 @@ func ranked(all []apitype.Finding) []apitype.Finding {
 // findings returns all that is wrong with nodes, channels, emitters and sources.
 func (v *view) findings(nodes []apitype.Node, emitters []emitter, sources []apitype.ChannelSource, groups []*deadletter.Group) []apitype.Finding {
 	all := append(v.clusterFindings(nodes), v.reportedFindings()...)
+	all = append(all, v.holdFindings()...)
 	all = append(all, v.stateFindings()...)
 	all = append(all, v.seedFindings()...)
 	all = append(all, v.restoreFindings()...)
@@ -326,7 +327,7 @@ func headline(findings []apitype.Finding, all []emitter, t apitype.Totals) strin
 		return "Some attempts are failing, but no action is needed yet"
 	case len(findings) == 0:
 		return "All is well"
-	case noLeader.is(findings[0]) || (len(findings) == 1 && others == 1):
+	case noLeader.is(findings[0]) || clusterHeld.is(findings[0]) || (len(findings) == 1 && others == 1):
 		return findings[0].Title
 	case others > 0:
 		return humanize.Count(len(findings), "thing") + " need attention"

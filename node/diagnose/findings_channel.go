@@ -99,7 +99,9 @@ func (v *view) channelFindings() (all []apitype.Finding) {
 		if f, ok := v.unroutedFinding(&c); ok {
 			all = append(all, f)
 		}
-		if c.Spec.SilentAfter != 0 && severities[c.Name] != apitype.Critical {
+
+		silenceExplained := severities[c.Name] == apitype.Critical || v.deps.Machine.Held()
+		if c.Spec.SilentAfter != 0 && !silenceExplained {
 			if f, ok := v.silenceFinding(c); ok {
 				all = append(all, f)
 			}

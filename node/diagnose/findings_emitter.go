@@ -115,7 +115,7 @@ func (v *view) emitterFindings(e *emitter, groups []*deadletter.Group) (all []ap
 	if e.ParkedKeys > 0 {
 		all = append(all, v.parkedFinding(e, groups))
 	}
-	if b, held := v.barrierOf(e); held {
+	if b, waits := v.barrierOf(e); waits && !e.Ledger.Held {
 		all = append(all, v.barrierFinding(e, b))
 	}
 	if e.Ledger.Dead > 0 {

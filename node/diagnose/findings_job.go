@@ -17,6 +17,9 @@ const jobStuckAfter = time.Minute
 
 // jobFinding reports a job that makes no progress. others are the emitter's findings so far.
 func (v *view) jobFinding(e *emitter, others []apitype.Finding) (apitype.Finding, bool) {
+	if e.Ledger.Held { // The hold has a finding of its own.
+		return apitype.Finding{}, false
+	}
 	if e.job.Move {
 		return v.moveFinding(e)
 	}

@@ -25,6 +25,7 @@ const (
 var (
 	// The cluster and its nodes.
 	noLeader        = declare("no-leader", ownProblem, "The cluster has no leader, so it accepts no events.")
+	clusterHeld     = declare("cluster-held", ownProblem, "The cluster is held after a restore or a recovery, so it accepts and sends no events.")
 	seedForeign     = declare("seed-foreign", ownProblem, "A seed node belongs to another cluster with the same name.")
 	stateDiffers    = declare("state-differs", ownProblem, "Nodes have different states for the same log, so events may be lost.")
 	unbalanced      = declare("ledger-unbalanced", ownProblem, "An emitter's ledger does not balance, which is a bug in Penstock.")

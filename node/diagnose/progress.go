@@ -140,7 +140,7 @@ func (v *view) oldestWaiting(e *emitter, onTimeUntil time.Time) (reported, unrep
 	// The event is not waiting while its fixed delay runs. On a paused emitter, an event with its own time is assumed not to
 	// be due.
 	isDelayed := e.declared.Delay > 0 && since.After(v.now)
-	mayBeDelayed := e.hasOwnTimes() && e.Ledger.Paused
+	mayBeDelayed := e.hasOwnTimes() && e.Ledger.Stopped()
 	if isDelayed || mayBeDelayed {
 		return reported, waitingEvent{}
 	}
@@ -248,7 +248,7 @@ func (t *track) note(e *emitter, oldest, now time.Time) {
 
 	// A pause begins a new trend, but a restart does not.
 	switch {
-	case e.Ledger.Paused, !e.runs && t.began.IsZero():
+	case e.Ledger.Stopped(), !e.runs && t.began.IsZero():
 		t.began = now
 		t.hasRun = false
 	case e.runs && !t.hasRun:
@@ -258,7 +258,7 @@ func (t *track) note(e *emitter, oldest, now time.Time) {
 		t.hasRun = true
 	}
 
-	if oldest.IsZero() || e.Ledger.Paused {
+	if oldest.IsZero() || e.Ledger.Stopped() {
 		t.ages = nil
 		return
 	}
@@ -287,7 +287,7 @@ func (t *track) noteJob(j *fsm.Job, now time.Time) {
 
 // advance moves onTimeUntil up to the earliest time since which an event may have waited, which is zero if none waits.
 func (t *track) advance(e *emitter, earliest, now time.Time) {
-	if earliest.IsZero() || e.Ledger.Paused {
+	if earliest.IsZero() || e.Ledger.Stopped() {
 		earliest = now
 	}
 	if earliest.After(t.onTimeUntil) {

@@ -104,7 +104,7 @@ const firstErrorStatus, lastErrorStatus = 300, 599
 // resendsParked reports whether an operator's retry or replay is working through the emitter's parked events.
 func (v *view) resendsParked(e *emitter) bool {
 	byJob := e.job.State == command.JobRunning && e.job.Parked && e.job.Delivered > 0
-	working := !e.Ledger.Paused && !e.status.Down && v.now.Sub(e.LastSuccess) < recently
+	working := !e.Ledger.Stopped() && !e.status.Down && v.now.Sub(e.LastSuccess) < recently
 	return working && (byJob || e.ResendingKeys > 0)
 }
 

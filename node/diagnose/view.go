@@ -6,7 +6,6 @@ import (
 	"math"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"penstock/client/apitype"
@@ -46,7 +45,6 @@ type view struct {
 	misread    *misreadSchemas
 	tracker    *tracker
 	readEvent  func(channelIndex, seq uint64) *apitype.FindingEvent // nil if it cannot be read now
-	restoredAt func() int64                                         // the stamp of the latest restore, or 0
 
 	// declaredAt fills these from the audit trail when it first needs them. All are stamps.
 	applied     map[string]int64 // by channel
@@ -79,7 +77,6 @@ func (s *Service) newView(ctx context.Context, consumer MayConsume) (*view, erro
 	v.started = v.now.Add(-time.Since(s.started))
 	v.tracker = &s.tracker
 	v.readEvent = s.eventReader(ctx)
-	v.restoredAt = sync.OnceValue(s.restoredAt)
 	v.cluster = s.deps.Cluster.Status()
 
 	v.members = slices.Clone(s.deps.Cluster.Members())

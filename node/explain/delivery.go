@@ -118,7 +118,7 @@ func (s *Service) explainDead(f found, em fsm.EmitterInfo, d *apitype.Delivery) 
 	case em.Semantics == spec.AtMostOnce:
 		d.Next = "it stays until you discard it, because an at-most-once channel does not allow replays"
 	case em.Paused:
-		d.Next = "the emitter is paused"
+		d.Next = em.WhyPaused()
 	case l.State == fsm.StateDead && l.Rejected:
 		d.Next = "the destination rejected it permanently, so it stays a dead letter until you replay or discard it; to replay it, run penstock dlq replay --id " + l.ID
 	case l.Exhausted:
@@ -184,7 +184,7 @@ func (s *Service) explainPending(ctx context.Context, f found, em fsm.EmitterInf
 	case em.Spec.Queue != nil:
 		s.explainQueued(em, r, d)
 	case em.Paused:
-		d.Next = "the emitter is paused"
+		d.Next = em.WhyPaused()
 	case r.Attempted && em.Semantics == spec.AtMostOnce:
 		d.Next = fmt.Sprintf("nothing more is sent: %s has begun its only attempt, and will report the result", em.Owner)
 	case !tried || r.Attempts == 0:
@@ -215,7 +215,7 @@ func explainDelayed(em fsm.EmitterInfo, id pending.ID, due int64, d *apitype.Del
 	d.NextAttempt = dueAt.Format(time.RFC3339Nano)
 	d.Next = "it is delayed until " + dueAt.Format(time.RFC3339)
 	if em.Paused {
-		d.Next += ", and the emitter is paused"
+		d.Next += ", and " + em.WhyPaused()
 	}
 	d.Next += "; to cancel it, run penstock delayed cancel --id " + d.DelayedID + " --reason REASON"
 }

@@ -62,7 +62,7 @@ func (s *Service) explainQueued(em fsm.EmitterInfo, r fsm.RetryInfo, d *apitype.
 		d.Next = "it has reached its receive limit, so " + em.Owner + " takes it out of the queue"
 		return
 	case em.Paused:
-		d.Next = "the emitter is paused"
+		d.Next = em.WhyPaused()
 	default:
 		d.Next = "it waits for a worker of the queue " + q.Name
 	}

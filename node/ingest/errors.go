@@ -54,6 +54,7 @@ const (
 	DedupFull      // the channel's dedup window is full
 	SpecChanged    // the channel's spec kept changing
 	Restoring      // a restore from a backup holds the channel
+	Held           // the whole cluster is held after a restore or a recovery
 	SecretUnusable // this node cannot use a secret of the channel, and the other one did not match
 	NotInitialized // the cluster has no first entry yet
 	NotCaughtUp    // this node could not catch up with the leader; Err is from Cluster.ReadIndex

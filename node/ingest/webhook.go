@@ -47,6 +47,10 @@ func (s *Service) latestWebhookChannel(ctx context.Context, name string) (fsm.Ch
 }
 
 func (s *Service) localWebhookChannel(name string) (fsm.ChannelInfo, error) {
+	if s.deps.Machine.Held() {
+		return fsm.ChannelInfo{}, ErrHeld
+	}
+
 	ch, _ := s.deps.Machine.Channel(name)
 	if ch.Restore.Placeholder {
 		return ch, errRestoring

@@ -24,6 +24,8 @@ type RecoverOptions struct {
 	Do bool
 	// CutUnknown, if not 0, cuts the log at that index. It must be the first entry unknown to this version.
 	CutUnknown uint64
+	// NoPause lets the cluster accept and deliver events as soon as it starts, instead of coming up held.
+	NoPause bool
 	// IgnoreBackup recovers even if backup.s3 has entries that the log lacks, or cannot be listed.
 	IgnoreBackup bool
 	// BackupBucket takes the place of the store that backup.s3 names.
@@ -41,6 +43,10 @@ type RecoverReport struct {
 	Reason  string   `json:"reason"`
 	// Backup is nil without backup.s3.
 	Backup *BackupCheck `json:"backup,omitempty"`
+	// Held means that the cluster accepts and sends nothing until an operator resumes it.
+	Held bool `json:"held"`
+	// CannotHold means that a pinned feature level rules out the hold, so the recovery is refused.
+	CannotHold bool `json:"cannot_hold,omitempty"`
 	// RaisesLevel means that the last release can't open the data directory afterwards.
 	RaisesLevel bool `json:"raises_level,omitempty"`
 	// DamagedLog is the new path of the damaged log, if the log was rewritten.
@@ -87,11 +93,16 @@ func Recover(cfg config.Config, opts RecoverOptions) (report *RecoverReport, err
 
 	report = &RecoverReport{Recovery: *plan, MayLose: plan.MayLose(), Actor: opts.Actor, Reason: opts.Reason}
 	report.Backup = s.checkBackup(report, opts.BackupBucket)
-	report.RaisesLevel = s.guardRaisesLevel()
+	report.RaisesLevel = s.safeguardsRaiseLevel()
+	report.Held = !opts.NoPause && s.maySafeguard()
+	report.CannotHold = !opts.NoPause && !report.Held
 	if !opts.Do {
 		return report, nil
 	}
 
+	if report.CannotHold {
+		return report, ErrCannotHold
+	}
 	if plan.Unknown != nil && plan.CutAt != plan.Unknown.Index {
 		return report, OpenError("recover", unknownEntry(plan.Unknown))
 	}
@@ -165,7 +176,7 @@ func (s *Storage) RecoverFrom(report *RecoverReport, rewrite func(found rescue.R
 
 	// New events reuse the positions of lost ones, but must not reuse their batch ids. Stamp 0 keeps the time.
 	cfg.FirstEntry = func(id uid.ID) []byte {
-		return command.AppendEntry(nil, 0, append([][]byte{InitCommand(id, s.cfg.Cluster.Name)}, s.offsetGuard()...))
+		return command.AppendEntry(nil, 0, append([][]byte{InitCommand(id, s.cfg.Cluster.Name)}, s.safeguards(report.Held)...))
 	}
 	cfg.Rewrite = func(found rescue.Recovery, last uint64) (_ replica.Log, err error) {
 		fresh, err = rewrite(found, last)

@@ -22,13 +22,26 @@ import (
 type RestoreReport struct {
 	backup.Summary
 	NewClusterID string `json:"new_cluster_id"`
-	// Paused lists the emitters that the restore paused, as CHANNEL/EMITTER.
+	// Held means that the cluster accepts and sends nothing until an operator resumes it.
+	Held bool `json:"held"`
+	// Paused is always empty. It stays for scripts that resume the emitters which a restore of 0.3.0 has paused.
 	Paused []string `json:"paused"`
 }
 
-// CheckRestoreTarget returns the error that Restore would give for directories that are in use. It only reads.
-func CheckRestoreTarget(cfg config.Config, host Host) error {
+// CheckRestore returns the error that Restore would give for its settings, or for directories that are in use. It only reads.
+func CheckRestore(cfg config.Config, host Host, opts backup.RestoreOptions) error {
+	if err := checkMayHold(cfg, opts); err != nil {
+		return err
+	}
 	return backup.CheckEmpty(datadir.On(host.FS, cfg.Node.DataDir), cfg.DeadLetterDirectory())
+}
+
+// checkMayHold goes by the setting alone, because the backup's feature level is known only once it has been written to the disk.
+func checkMayHold(cfg config.Config, opts backup.RestoreOptions) error {
+	if !opts.NoPause && !pinAllowsSafeguards(cfg) {
+		return ErrCannotHold
+	}
+	return nil
 }
 
 // Restore fills an empty data directory from a backup, offline. The node becomes the only voter of a new cluster.
@@ -36,6 +49,10 @@ func CheckRestoreTarget(cfg config.Config, host Host) error {
 func Restore(cfg config.Config, host Host, from io.Reader, opts backup.RestoreOptions, log *slog.Logger,
 	fatal func(exitCode int, err error),
 ) (report RestoreReport, err error) {
+	if err := checkMayHold(cfg, opts); err != nil {
+		return report, err
+	}
+
 	r, err := archive.NewReader(from)
 	if err != nil {
 		return report, err
@@ -79,14 +96,15 @@ func (s *Storage) restore(r *archive.Reader, opts backup.RestoreOptions, target 
 		return report, OpenError("state", err)
 	}
 
-	load := func(id uid.ID) (first []byte, err error) {
+	load := func(id uid.ID) (_ []byte, err error) {
 		if report.Summary, err = backup.Load(r, s.Machine, s.WAL); err != nil {
 			return nil, err
 		}
 		s.Machine.Fork(id)
 		report.NewClusterID = id.String()
-		first, report.Paused = backup.FirstEntry(s.Machine, r.Header, opts, s.offsetGuard()...)
-		return first, nil
+		report.Held = !opts.NoPause
+		report.Paused = []string{}
+		return backup.FirstEntry(s.Machine, s.cfg.MemberID(), r.Header, opts, s.safeguards(report.Held)...), nil
 	}
 
 	tls := s.cfg.TLS

@@ -20,7 +20,7 @@ type backupReport struct {
 	StateHash    string `json:"state_hash"`
 	ClusterID    string `json:"cluster_id"`
 	NewClusterID string `json:"new_cluster_id"`
-	Paused       []string
+	Held         bool
 }
 
 func runOnBackup(t *testing.T, backup string, args ...string) (r backupReport) {
@@ -70,7 +70,7 @@ func TestBackupUnderLoadIsRestoredIntoAFreshCluster(t *testing.T) {
 	restored := runOnBackup(t, backup, "restore", "--from", "-", "--config", first.Config)
 	require.Equal(t, verified.StateHash, restored.StateHash)
 	require.NotEqual(t, verified.ClusterID, restored.NewClusterID)
-	require.Equal(t, []string{"rejected/hook"}, restored.Paused)
+	require.True(t, restored.Held)
 	for _, p := range fresh.nodes {
 		p.Start()
 	}
@@ -83,7 +83,8 @@ func TestBackupUnderLoadIsRestoredIntoAFreshCluster(t *testing.T) {
 
 	c = fresh.client()
 	wait.For(t, "resume", func() error { return c.ResumeEmitter(ctx, "orders", "files", "") })
-	wait.For(t, "resume", func() error { return c.ResumeEmitter(ctx, "rejected", "hook", "") })
+	require.True(t, clusterOf(t, fresh.nodes[0]).Held, "the hold outlasts the node that was restored")
+	fresh.nodes[0].resumeCluster()
 	waitDelivered(t, c, "orders")
 	delivered := deliveredFiles(t, fresh, "out")
 	for id := range acked {

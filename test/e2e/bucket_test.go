@@ -289,7 +289,7 @@ func TestBucketIsFilledFromABackupAndBackedUpAgain(t *testing.T) {
 
 		restore := func() string {
 			p.loseDisks()
-			cmd := command("restore", "--from", "-", "--config", p.Config)
+			cmd := command("restore", "--no-pause", "--from", "-", "--config", p.Config)
 			cmd.Stdin, cmd.Env = strings.NewReader(backup), opts.Env
 			out, _ := cmd.CombinedOutput()
 			return string(out)

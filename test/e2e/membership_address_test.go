@@ -121,6 +121,7 @@ func TestRecoverBringsBackOneNodeWithAllItHad(t *testing.T) {
 	g.leave(lost)
 	survivor.Start()
 	survivor.WaitReady()
+	survivor.resumeCluster()
 	require.Equal(t, []string{"n1"}, survivor.voters())
 	require.NotEqual(t, id, clusterOf(t, survivor).ClusterID)
 	require.Equal(t, before, tailAll(t, survivor, "kept"), "the node keeps all its events at the same positions")

@@ -150,7 +150,7 @@ func recoverNode(t *testing.T, p *process) (r recovered) {
 	require.NoError(t, json.Unmarshal([]byte(stdout), &plan))
 	require.Empty(t, plan.New)
 	require.Empty(t, reports(t, p))
-	runPenstock(t, 0, "", "cluster", "recover", "--config", p.Config, "--yes", "--reason", "two disks burnt")
+	runPenstock(t, 0, "", "cluster", "recover", "--config", p.Config, "--yes", "--no-pause", "--reason", "two disks burnt")
 	list := reports(t, p)
 	require.Len(t, list, 1)
 	b, err := os.ReadFile(list[0])

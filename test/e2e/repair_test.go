@@ -330,6 +330,7 @@ func TestClusterRecoversWhenEveryStateIsAheadOfEveryLog(t *testing.T) {
 	runPenstock(t, 0, "", "cluster", "recover", "--config", survivor.Config, "--yes", "--reason", "every log lost an entry")
 	survivor.Start()
 	survivor.WaitReady()
+	survivor.resumeCluster()
 
 	for _, name := range []string{"n4", "n5"} {
 		p := g.layout(name)

@@ -44,6 +44,7 @@ func (g *group) recoverFromFirstNode() {
 		survivor.cli("join", name, "--voter")
 		p.WaitReady()
 	}
+	survivor.resumeCluster()
 }
 
 func (g *group) terminateAll() {
@@ -245,6 +246,7 @@ func TestTheStepsForALostMajorityRewindAConsumerToWhereTheLogIsCut(t *testing.T)
 	}
 	survivor.Start()
 	survivor.WaitReady()
+	survivor.resumeCluster()
 	send("new", 20)
 
 	events, _ := g.run(0, "", "tail", "orders", "--from", last[1], "--output", "json")

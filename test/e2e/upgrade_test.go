@@ -139,11 +139,8 @@ func TestUpgradeByRestoringABackupOfTheRelease(t *testing.T) {
 	u.cluster.WaitReady()
 	u.awaitLevel(u.next.level)
 
-	for _, emitter := range restored.Paused {
-		if !u.paused[emitter] {
-			u.resume(emitter)
-		}
-	}
+	require.True(t, restored.Held)
+	first.resumeCluster()
 	u.checkUnchanged(before)
 	u.finishWork()
 }

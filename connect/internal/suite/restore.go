@@ -2,7 +2,6 @@ package suite
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"strconv"
@@ -63,7 +62,7 @@ func (s Source) RestoreBehind(t *testing.T, store BackupStore, acknowledged func
 	c.waitReady()
 	require.Equal(t, savedRecords, c.WaitAccepted(savedRecords).Accepted)
 
-	resumed, err := c.Run("source", "resume", fmt.Sprint(channelName, "/", source["name"]))
+	resumed, err := c.Run("cluster", "resume", "--yes")
 	require.NoError(t, err, resumed)
 	return c
 }

@@ -54,18 +54,18 @@ func (d *drill) clusterID(ctx context.Context) (id string, err error) {
 }
 
 func (d *drill) deliverBacklog(ctx context.Context) error {
-	for _, emitter := range []string{live, backlog} {
-		err := d.awaitLedger(ctx, emitter, "a paused emitter", func(row apitype.LedgerRow) bool { return row.Paused })
-		if err != nil {
-			return err
-		}
+	if err := d.awaitLedger(ctx, live, "a held cluster", func(row apitype.LedgerRow) bool { return row.Held }); err != nil {
+		return err
+	}
 
-		err = d.await(ctx, "the emitter to resume", func(ctx context.Context) error {
-			return d.cluster.ResumeEmitter(ctx, Name, emitter, "drill")
-		})
-		if err != nil {
+	err := d.await(ctx, "the cluster and the emitter to resume", func(ctx context.Context) error {
+		if _, err := d.cluster.ResumeCluster(ctx, "drill"); err != nil {
 			return err
 		}
+		return d.cluster.ResumeEmitter(ctx, Name, backlog, "drill")
+	})
+	if err != nil {
+		return err
 	}
 
 	return d.awaitLedger(ctx, backlog, "the delivery of the backlog", d.producer.settled)

@@ -65,6 +65,11 @@ func (c *Checker) Admit(q peer.Request) error {
 	if kind == command.KindRequest && len(q.Grant) == 0 && q.Member {
 		return c.checkOwnRequest(q.From, body)
 	}
+	if kind == command.KindHold {
+		if err := checkResume(q.Body); err != nil {
+			return err
+		}
+	}
 
 	actor, channel, err := c.check(q, kind.String(), commands[kind])
 	if err != nil || !c.auth.Enabled() {
@@ -76,6 +81,15 @@ func (c *Checker) Admit(q peer.Request) error {
 		return c.checkRequest(q.From, actor, channel, body)
 	case command.KindRestoreBegin, command.KindRestoreRequest:
 		return c.checkRestore(actor, channel, q.Body)
+	}
+	return nil
+}
+
+// checkResume rejects a command that would begin a hold, which only a restore or a recovery may write, offline.
+func checkResume(encoded []byte) error {
+	decoded, _ := command.Decode(encoded) // The state machine rejects a malformed command.
+	if hold, ok := decoded.(command.Hold); ok && hold.Held {
+		return fmt.Errorf("%w: only a restore or a recovery holds a cluster", access.ErrForbidden)
 	}
 	return nil
 }

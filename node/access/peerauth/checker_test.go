@@ -120,7 +120,7 @@ func TestEveryCommandAndMethodNeedsItsRole(t *testing.T) {
 		"producer":              {"request"},
 		"viewer operator admin": {"node.history"},
 		"operator":              {"emitter-pause", "job-start", "job-control", "gap-decision", "job-start-with", "offset-release", "dlq.replay", "emitter.retry", "emitter.test"},
-		"admin":                 {"channel-put", "channel-delete", "checked-put", "cluster.member", "inbound.secrets"},
+		"admin":                 {"channel-put", "channel-delete", "checked-put", "hold", "cluster.member", "inbound.secrets"},
 		"node":                  {"cluster-init", "tick", "carry", "feature", "yield", "job-progress", "source-request", "source-forget", "verdicts", "removed-nodes", "source-gap", "job-move", "cancel", "job-steps", "withdraw", "preserve", "cluster.log-read", "cluster.snapshot-read", "history.offer", "history.extent", "node.report", "node.hashes", "emitter.reach"},
 		"operator admin":        {"dedup-bound", "purge", "purge-events"},
 		"admin node":            {"assign", "handover", "calendar"},
@@ -266,4 +266,10 @@ func TestATeamsOperatorIsAdmittedOnlyForItsOwnChannels(t *testing.T) {
 	require.ErrorContains(t, move("", orders, secret), `channel "secret"`)
 
 	require.ErrorIs(t, l.send("team", cluster.MethodPropose, command.Encode(command.DedupBound{})), access.ErrForbidden)
+}
+
+func TestAnAdminMayEndAHoldButNobodyMayBeginOne(t *testing.T) {
+	l := newLeader(t)
+	require.Equal(t, "admin", l.admitted(cluster.MethodPropose, command.Encode(command.Hold{Held: false})))
+	require.Empty(t, l.admitted(cluster.MethodPropose, command.Encode(command.Hold{Held: true})))
 }

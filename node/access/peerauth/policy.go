@@ -55,6 +55,9 @@ var commands = map[command.Kind]policy{
 	// A new leader writes it into its own log.
 	command.KindTimeline: {},
 
+	// An admin may end a hold, but checkResume lets nobody begin one.
+	command.KindHold: {roles: admin},
+
 	// Removing a member moves its emitters first.
 	command.KindAssign:   {roles: admin, nodes: true},
 	command.KindHandover: {roles: admin, nodes: true},

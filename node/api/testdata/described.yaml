@@ -404,6 +404,10 @@ operations:
     tag: cluster
     summary: Confirm that the clocks are right after a jump of more than seven days
     statuses: [409]
+  POST /v1/cluster/resume:
+    id: resumeCluster
+    tag: cluster
+    summary: End the hold after a restore or a recovery
   PUT /v1/cluster/dedup:
     id: limitDedup
     tag: cluster

@@ -197,7 +197,7 @@ func TestAPauseStopsTheReplaysOfItsEmitter(t *testing.T) {
 		gates := newService(w).gates(e)
 		require.Empty(t, gates.Paused())
 		w.Commit(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: true})
-		require.Equal(t, e.Emitter, gates.Paused())
+		require.Contains(t, gates.Paused(), "the emitter "+e.Emitter+" is paused")
 		w.Commit(command.EmitterPause{EmitterRef: e.EmitterRef})
 	}
 }

@@ -163,8 +163,8 @@ const startPoll = 5 * time.Millisecond
 func (s *Service) awaitOwned(ctx context.Context, ref delivery.EmitterRef) (*owned, error) {
 	for {
 		// A paused queue runs, but never takes replays.
-		if name := s.pausedOf(fsm.EmitterInfo{EmitterRef: ref}); name != "" {
-			return nil, errors.New(replay.PausedDetail(name))
+		if detail := s.pausedOf(fsm.EmitterInfo{EmitterRef: ref}); detail != "" {
+			return nil, errors.New(detail)
 		}
 
 		control, err := s.deps.Current(ctx, ref)

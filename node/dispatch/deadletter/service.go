@@ -13,7 +13,6 @@ import (
 	"penstock/cluster/peer"
 	"penstock/dlq"
 	"penstock/emit"
-	"penstock/emit/replay"
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/internal/humanize"
@@ -237,7 +236,7 @@ func (s *Service) rejectPaused(groups map[ownedBy][]string, statuses map[string]
 		}
 
 		for _, id := range ids {
-			statuses[id] = emit.ReplayStatus{ID: id, State: emit.ReplayForbidden, Detail: replay.PausedDetail(paused)}
+			statuses[id] = emit.ReplayStatus{ID: id, State: emit.ReplayForbidden, Detail: paused}
 		}
 		delete(groups, at)
 	}
@@ -362,10 +361,10 @@ func statusForAll(ids []string, state emit.ReplayState, detail string) []emit.Re
 	return all
 }
 
-// pausedOf returns the emitter's name if it is paused, and "" otherwise.
+// pausedOf returns the status detail for the replays of a paused emitter, and "" otherwise.
 func (s *Service) pausedOf(e fsm.EmitterInfo) string {
 	if now, ok := s.deps.Machine.Emitter(e.EmitterRef); ok && now.Paused {
-		return now.Emitter
+		return now.NotSent()
 	}
 	return ""
 }

@@ -8,7 +8,6 @@ import (
 
 	"penstock/cluster/peer"
 	"penstock/emit"
-	"penstock/emit/replay"
 	"penstock/fsm"
 )
 
@@ -17,7 +16,7 @@ const sendMethod peer.Method[ID, emit.ReplayStatus] = "delayed.send"
 // Send ends the delay of an event's batch, and waits for its first attempt; see emit.Control.SendNow.
 func (s *Service) Send(ctx context.Context, e *fsm.EmitterInfo, seq uint64) emit.ReplayStatus {
 	if e.Paused {
-		return emit.ReplayStatus{State: emit.ReplayForbidden, Detail: replay.PausedDetail(e.Emitter)}
+		return emit.ReplayStatus{State: emit.ReplayForbidden, Detail: e.NotSent()}
 	}
 
 	status, err := askOwner(ctx, s, e, sendMethod, ID{Ref: e.EmitterRef, Seq: seq})

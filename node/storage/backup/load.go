@@ -59,37 +59,31 @@ func Load(r *archive.Reader, m *fsm.Machine, log Log) (Summary, error) {
 
 // RestoreOptions are the operator's choices for a restore.
 type RestoreOptions struct {
-	// NoPause leaves the emitters as they were, so the restored cluster delivers as soon as it starts.
+	// NoPause lets the cluster accept and deliver events as soon as it starts, instead of coming up held.
 	NoPause bool
 	// Actor and Reason go into the audit trail.
 	Actor, Reason string
 }
 
-// FirstEntry returns the entry that starts a restored cluster. It takes the emitters from their old owners, pauses
-// them, and records the restore in the audit trail. paused lists the emitters that were running, as CHANNEL/EMITTER.
-// Sources are treated in the same way, so that the restored cluster takes no records away from the old one.
-// The entry begins with the encoded commands that the caller passes.
-func FirstEntry(m *fsm.Machine, h archive.Header, opts RestoreOptions, commands ...[]byte) (entry []byte, paused []string) {
+// FirstEntry returns the entry that starts a restored cluster. It gives all emitters and sources to its only node, so that
+// purges and cancellations work at once, and records the restore in the audit trail. The entry begins with the encoded commands
+// that the caller passes.
+func FirstEntry(m *fsm.Machine, node string, h archive.Header, opts RestoreOptions, commands ...[]byte) []byte {
 	add := func(c command.Command) { commands = append(commands, command.Encode(c)) }
 
 	id := [16]byte(uuid.New())
-	paused = []string{}
 	add(command.AuditIntent{ID: id, Actor: opts.Actor, Action: "cluster.restore", Reason: opts.Reason})
 
 	for _, e := range m.Ownerships() {
-		add(command.Assign{Items: []command.Assignment{{EmitterRef: e.Ref, IfEpoch: e.Epoch}}})
-		if !e.Paused && !opts.NoPause {
-			add(command.EmitterPause{EmitterRef: e.Ref, Paused: true})
-			paused = append(paused, e.Channel+"/"+e.Name)
-		}
+		add(command.Assign{Items: []command.Assignment{{EmitterRef: e.Ref, Node: node, IfEpoch: e.Epoch}}})
 	}
 
 	add(command.AuditOutcome{
 		ID:     id,
 		Result: fsm.AuditSuccess,
 		Detail: fmt.Sprintf(
-			"backup of cluster %.32s from %s, index %d, state hash %s; %d emitters paused",
-			h.ClusterID, h.Created.Format(time.RFC3339), h.Index, h.StateHash, len(paused)),
+			"backup of cluster %.32s from %s, index %d, state hash %s; held: %t",
+			h.ClusterID, h.Created.Format(time.RFC3339), h.Index, h.StateHash, !opts.NoPause),
 	})
-	return command.AppendEntry(nil, m.Calendar().CurrentStamp(time.Now()), commands), paused
+	return command.AppendEntry(nil, m.Calendar().CurrentStamp(time.Now()), commands)
 }

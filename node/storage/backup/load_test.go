@@ -21,20 +21,6 @@ import (
 	"penstock/node/storage/backup/archive"
 )
 
-func TestRestorePausesSourcesAndCleansNothingUp(t *testing.T) {
-	b := testbed.New(t)
-	for _, name := range []string{"removed", "in"} {
-		b.Put(spec.Channel{Name: "c", Semantics: spec.AtLeastOnce, Order: spec.OrderNone, Sources: []spec.Source{{Name: name, Plugin: spec.Plugin{Name: "p"}}}})
-	}
-	entry, paused := FirstEntry(b.Machine, archive.Header{}, RestoreOptions{})
-	index, term := b.Machine.Applied()
-	_, err := b.Machine.Apply(index+1, term, entry)
-	require.NoError(t, err)
-	require.Contains(t, paused, "c/in")
-	require.Len(t, b.Machine.Sources(), 1)
-	require.True(t, b.Machine.Sources()[0].Paused)
-}
-
 // withOrders returns a node with one channel, whose emitters have these names.
 func withOrders(t *testing.T, emitters ...string) *testbed.Bed {
 	b := testbed.New(t)
@@ -46,33 +32,24 @@ func withOrders(t *testing.T, emitters ...string) *testbed.Bed {
 	return b
 }
 
-func TestRestoreTakesEmittersFromTheirOwnersAndPausesThoseThatRan(t *testing.T) {
-	for _, noPause := range []bool{false, true} {
-		b := withOrders(t, "running", "paused")
-		b.Own(b.Emitter("orders", "running"), "old")
-		paused := b.Own(b.Emitter("orders", "paused"), "old")
-		b.Commit(command.EmitterPause{EmitterRef: paused.EmitterRef, Paused: true})
+func TestRestoreTakesEmittersFromTheirOwnersAndLeavesTheirPausesAlone(t *testing.T) {
+	b := withOrders(t, "running", "paused")
+	b.Own(b.Emitter("orders", "running"), "old")
+	paused := b.Own(b.Emitter("orders", "paused"), "old")
+	b.Commit(command.EmitterPause{EmitterRef: paused.EmitterRef, Paused: true})
 
-		entry, listed := FirstEntry(b.Machine, archive.Header{}, RestoreOptions{NoPause: noPause, Actor: "ops"})
-		_, err := b.Machine.Apply(b.Applied()+1, 1, entry)
-		require.NoError(t, err)
+	_, err := b.Machine.Apply(b.Applied()+1, 1, FirstEntry(b.Machine, "new", archive.Header{}, RestoreOptions{Actor: "ops"}))
+	require.NoError(t, err)
 
-		// The operator resumes the listed emitters, so one that was paused on purpose must not be among them.
-		if noPause {
-			require.Empty(t, listed)
-		} else {
-			require.Equal(t, []string{"orders/running"}, listed)
-		}
-		require.Equal(t, !noPause, b.Emitter("orders", "running").Paused)
-		require.True(t, b.Emitter("orders", "paused").Paused)
-		for _, e := range b.Machine.Emitters() {
-			require.Empty(t, e.Owner)
-		}
-
-		record := b.Machine.Audit(fsm.AuditQuery{Action: "cluster.restore"})[0]
-		require.Equal(t, "ops", record.Actor)
-		require.Equal(t, fsm.AuditSuccess, record.Result)
+	require.False(t, b.Emitter("orders", "running").OwnPause)
+	require.True(t, b.Emitter("orders", "paused").OwnPause)
+	for _, e := range b.Machine.Emitters() {
+		require.Equal(t, "new", e.Owner)
 	}
+
+	record := b.Machine.Audit(fsm.AuditQuery{Action: "cluster.restore"})[0]
+	require.Equal(t, "ops", record.Actor)
+	require.Equal(t, fsm.AuditSuccess, record.Result)
 }
 
 // backupOf returns a backup of the node, and the entries in it.
@@ -189,7 +166,7 @@ func TestRestoreContinuesTheClustersTimeAfterACorrectionOfTheCalendar(t *testing
 		b.Commit(command.Calendar{Stamp: b.Now().UnixNano(), Wall: time.Now().UnixNano()})
 		time.Sleep(time.Minute)
 
-		data, _ := FirstEntry(b.Machine, archive.Header{}, RestoreOptions{})
+		data := FirstEntry(b.Machine, "new", archive.Header{}, RestoreOptions{})
 		entry, err := command.DecodeEntry(data)
 		require.NoError(t, err)
 		require.WithinDuration(t, b.Now().Add(time.Minute), time.Unix(0, entry.Stamp), time.Second, "delays and leases would end early")
@@ -203,7 +180,7 @@ func TestARestoredClusterStartsAtTheSecondOccurrenceOfARepeatedTime(t *testing.T
 		b.Commit(command.Calendar{Stamp: b.Now().UnixNano(), Wall: time.Now().UnixNano()})
 		time.Sleep(time.Minute)
 
-		data, _ := FirstEntry(b.Machine, archive.Header{}, RestoreOptions{})
+		data := FirstEntry(b.Machine, "new", archive.Header{}, RestoreOptions{})
 		entry, err := command.DecodeEntry(data)
 		require.NoError(t, err)
 		require.WithinDuration(t, b.Now().Add(time.Minute), time.Unix(0, entry.Stamp), time.Second)

@@ -216,7 +216,7 @@ func (c *Channel) barriers() (all []fsm.Barrier) {
 func (c *Channel) ToPause() (names []string) {
 	successors := c.Successors()
 	for _, e := range c.Emitters {
-		if e.Paused || slices.ContainsFunc(successors, func(b fsm.Barrier) bool { return b.Emitter == e.Emitter }) {
+		if e.OwnPause || slices.ContainsFunc(successors, func(b fsm.Barrier) bool { return b.Emitter == e.Emitter }) {
 			names = append(names, e.Emitter)
 		}
 	}
