@@ -556,8 +556,5 @@ func TestTheEntryOfARecoveryIsInALaterTermThanAnyNoted(t *testing.T) {
 // requireAdviceOnOlderCopies checks a message that offers an older copy of the disk as a way out.
 func requireAdviceOnOlderCopies(t *testing.T, err error) {
 	t.Helper()
-	require.ErrorContains(t, err, "run `penstock cluster recover` on it before you start the node")
-	require.ErrorContains(t, err, "drop or overwrite")
-	require.ErrorContains(t, err, "never recover a member of a cluster that still has its majority")
 	require.ErrorContains(t, err, "docs/operate/recover.md#go-back-to-a-copy-of-a-disk")
 }

@@ -73,12 +73,8 @@ func OnlyCopy(what string) error {
 		what, OlderCopy)
 }
 
-// OlderCopy tells the operator how to go back to an older copy of a disk. A node can't notice such a copy once all later logs
-// are gone, so every message that suggests a backup has to include this advice.
-const OlderCopy = "if you go back to an older copy of the disk, run `penstock cluster recover` on it before you start the node, " +
-	"because new events would otherwise reuse the batch ids and sequence numbers of lost ones, and destinations would drop or overwrite events; " +
-	"never recover a member of a cluster that still has its majority, but empty its directory and add it again " +
-	"(docs/operate/recover.md#go-back-to-a-copy-of-a-disk)"
+// OlderCopy points to the steps for an older copy of a disk, which an operator who reads of a backup may think of instead.
+const OlderCopy = "to go back to an older copy of the disk, see docs/operate/recover.md#go-back-to-a-copy-of-a-disk"
 
 // KeepName tells the operator how a node with a lost directory can avoid a new node id.
 const KeepName = "if all nodes require TLS, an empty directory can rejoin under the same name (docs/operate/runbook.md#a-lost-disk)"

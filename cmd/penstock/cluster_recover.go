@@ -33,10 +33,8 @@ It comes up held: it rejects events and sends nothing until you run "penstock cl
 With backup.s3, the plan compares the disk with the backup, which needs the bucket's credentials. If the backup is newer,
 restore it instead. The command refuses to lose its entries, or to go on without the comparison, unless you add --ignore-backup.
 
-If only an older copy of a disk is left, such as a volume snapshot, recover it before you start a node on it, even in
-a cluster of one. Otherwise new events reuse the batch ids and sequence numbers of lost ones, and destinations
-drop or overwrite events. Never recover a member of a cluster that still has its majority, but empty its data
-directory and add it again.`,
+Also recover an older copy of a disk, such as a volume snapshot, before you start a node on it, so that the cluster comes
+up held. Never recover a member of a cluster that still has its majority, but empty its data directory and add it again.`,
 		Args: args(cobra.NoArgs),
 		RunE: func(*cobra.Command, []string) error {
 			cfg, err := settings.load(a.environ)

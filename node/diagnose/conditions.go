@@ -63,8 +63,8 @@ var metricConditions = []condition{
 		severity:    apitype.Critical,
 		holds:       rose("cluster_doubt_elections_total", 24*time.Hour),
 		title:       "{node} has voted although its log may be incomplete",
-		consequence: "Entries that the damaged nodes had acknowledged may be lost, and destinations may then drop new events as duplicates.",
-		remedy:      "If events are missing, recover the cluster and replay before the producers resend them (docs/operate/runbook.md#elected-in-doubt).",
+		consequence: "Entries that the damaged nodes had acknowledged may be lost.",
+		remedy:      "Have the producers resend their latest events with the same ids (docs/operate/runbook.md#elected-in-doubt).",
 		command:     "penstock audit",
 	},
 	{

@@ -130,6 +130,7 @@ func TestComposeIsRestoredFromABucketAsPrinted(t *testing.T) {
 	}
 	p.step("restored")
 	p.waitReady()
+	p.must(p.run("", nil, "cluster", "resume", "--yes"))
 	sent.through(50)
 	require.Equal(t, 250, strings.Count(p.must(p.run("", nil, "tail", "orders", "-o", "json")), `"n":`))
 }

@@ -39,6 +39,7 @@ func TestDisastersLeadsFromTheLossOfAllDisksToDelivery(t *testing.T) {
 		bashOf(sectionOf(t, "docs/operate/recover.md", "### On machines")),
 		`penstock audit`,
 		`missing before "after the restore"`,
+		`penstock cluster resume --yes`,
 		`penstock emitter resume orders/archive`,
 		`for n in $(cat before); do until grep -rqF --include='*.ndjson' "$n" n1 n2 n3; do sleep 0.2; done; done`,
 		`echo "all delivered after $SECONDS s"; kill -9 $(jobs -p)`)
