@@ -178,6 +178,8 @@ type Input struct {
 	Recoveries []Recovery
 	// Changes have such a channel too. They are nil if the run had none.
 	Changes *Changes
+	// Rollbacks have such channels too, and come after all other evidence was gathered.
+	Rollbacks []Rollback
 }
 
 // Summary is the overall status of one run, with the result of each check.
@@ -212,7 +214,7 @@ func Judge(in Input) Summary {
 		checkLeaders, checkClusterTime, checkWindows, checkBudgets, checkReactions, checkLiveness,
 		checkSelection, checkAtMostOnce, checkJobs, checkPauses, checkAudit, checkIsolation, checkWaits, checkBounds, checkQueues,
 		checkTransforms, checkDelays, checkExpiry, checkRejections, checkExhausted, checkPurges, checkReminders, checkFollowers,
-		checkRecoveries, checkChanges, checkDiscards,
+		checkRecoveries, checkChanges, checkDiscards, checkRollbacks,
 	}
 	if !in.Expect.Swarm {
 		checks = append(checks, checkVacuity)
