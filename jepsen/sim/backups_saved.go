@@ -86,9 +86,9 @@ func (b *backups) runClone(ctx context.Context, h *host, lasts time.Duration) {
 // forkLine is what a leader logs when it finds another history in the bucket.
 const forkLine = "another copy of this cluster has written to the bucket"
 
-// checkForkReport is called when a node has logged forkLine.
+// checkForkReport is called when a node has logged forkLine. After a rollback, the lost future is such a copy.
 func (b *backups) checkForkReport(host string) {
-	if len(b.store.frozen().byClone) == 0 {
+	if len(b.store.frozen().byClone) == 0 && !b.rolledBack.Load() {
 		b.violation(host, "it reports another copy of the cluster, but no clone has written to the bucket")
 	}
 }

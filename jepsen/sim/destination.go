@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"penstock/internal/loop"
@@ -65,6 +66,7 @@ type destinations struct {
 
 	incident   *incidentDestination
 	succession *successionDestination
+	rollback   atomic.Pointer[rollbackDestination] // of the latest such step
 }
 
 func newDestinations(r *run) *destinations {
@@ -207,6 +209,10 @@ func (d *destinations) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 
 	if a.Emitter == successionName {
 		d.succession.serve(w, events)
+		return
+	}
+	if strings.HasPrefix(a.Emitter, rollbackPrefix) {
+		d.rollback.Load().receive(a, events)
 		return
 	}
 	if a.Emitter == incidentName {

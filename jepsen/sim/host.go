@@ -278,10 +278,13 @@ func (h *host) abandon(p *process, why string) {
 // hold keeps the node from starting until release, and calls do with mu held.
 func (h *host) hold(do func()) (release func()) {
 	h.locked(func() { h.holds++; do() })
-	return func() {
-		h.locked(func() { h.holds-- })
-		h.start()
-	}
+	return h.release
+}
+
+// release ends one hold, and starts the node unless another one keeps it down.
+func (h *host) release() {
+	h.locked(func() { h.holds-- })
+	h.start()
 }
 
 // killAndStart kills the node, and starts it again at once.

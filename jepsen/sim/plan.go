@@ -157,6 +157,7 @@ func drawPlan(seed uint64) plan {
 	p.drawIncident()
 	p.drawSuccession()
 	p.drawQuiet()
+	p.drawRollbacks()
 	p.Limits = limit.Draw(d.Rand)
 	return p
 }

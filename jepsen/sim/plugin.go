@@ -66,7 +66,13 @@ func (s *standIn) call(ctx context.Context, method string, request any) (_ proto
 		return describe(request.(*plugin.Instance))
 	case pluginv1.Sink_Open_FullMethodName:
 		s.instance = request.(*plugin.Instance)
+		if strings.HasPrefix(s.instance.Name, rollbackPrefix) {
+			r.destinations.rollback.Load().open(s.instance)
+		}
 	case pluginv1.Sink_Deliver_FullMethodName:
+		if strings.HasPrefix(s.instance.Name, rollbackPrefix) {
+			return r.destinations.rollback.Load().deliver(s.instance, request.(*plugin.SinkBatch)), nil
+		}
 		return r.destinations.deliver(ctx, s.node.host, s.instance, request.(*plugin.SinkBatch))
 	case pluginv1.Source_Open_FullMethodName:
 		open := request.(*plugin.OpenSourceRequest)
@@ -152,5 +158,5 @@ func (d *destinations) checkMarks(in *plugin.Instance, b *plugin.SinkBatch) {
 	}
 }
 
-// forgetMarks is for a restore, which cannot keep the promises of the old cluster.
+// forgetMarks is for a restore or a rollback, which cannot keep the promises of the old cluster.
 func (d *destinations) forgetMarks() { d.locked(func() { clear(d.marks) }) }

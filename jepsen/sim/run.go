@@ -68,6 +68,9 @@ type run struct {
 	discards      []check.DiscardCount // owned by watchDiscards until stopObserving
 	parksFrom     int64                // owned by watchLevel until stopObserving
 
+	rolledBack atomic.Bool      // all disks have gone back to older copies
+	rollbacks  []check.Rollback // owned by playEpilogue
+
 	volumeTurn chan struct{} // see reserveVolumes
 
 	final  check.Final // owned by play
@@ -160,7 +163,9 @@ func (r *run) play() check.Input {
 	}
 
 	r.stopObserving()
-	return r.evidence()
+	in := r.evidence()
+	r.playEpilogue(&in)
+	return in
 }
 
 // correctClocks sets the clocks right, and gives the calendar time to follow. The cluster's time stays off for the whole

@@ -179,6 +179,27 @@ func TestNewKeysAndANewEmitterWaitForTheBacklog(t *testing.T) {
 	require.Subset(t, passes(t, p).Steps, map[string]int{successionName: 1})
 }
 
+func TestNewEventsTakeEffectAfterAllDisksHaveGoneBack(t *testing.T) {
+	// With this seed, the sink moves to another node in the lost future of three nodes.
+	p := small(step{Kind: olderDisksName, Target: "all", Seed: 5})
+	p.Time = time.Second
+
+	for _, p.Nodes = range []int{1, 3} {
+		r := passes(t, p)
+		require.Subset(t, r.Steps, map[string]int{olderDisksName: 1})
+		require.Subset(t, r.Passed, map[string]int{"rollbacks": 1})
+	}
+}
+
+func TestNothingIsLostWhenOneDiskGoesBack(t *testing.T) {
+	p := small(step{Kind: olderDiskName, Target: "leader", Seed: 1})
+	p.Time = time.Second
+
+	r := passes(t, p)
+	require.Subset(t, r.Steps, map[string]int{olderDiskName: 1})
+	require.Subset(t, r.Passed, map[string]int{"rollbacks": 1})
+}
+
 func TestAClusterKeepsItsBatchesWhileATransformBreaksAndIsFixed(t *testing.T) {
 	systems.Only(t)
 	p := small(

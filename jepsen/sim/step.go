@@ -26,12 +26,14 @@ type kind struct {
 	first bool
 	// A last step runs after all others have ended, while the clients still work. A run takes only one.
 	last bool
+	// An epilogue step runs after the evidence of all other steps has been gathered, whatever its time.
+	epilogue bool
 	// A harmless step is no excuse for a late delivery.
 	harmless bool
 }
 
 func allKinds() []kind {
-	return slices.Concat(machineFaults, []kind{clockFault, overtakeFault, cutLogFault, checkpointFault, changesKind, incidentKind, successionKind, quietKind, unpinKind, beginParkingKind}, memberFaults, degradations, interruptions, destinationFaults, operatorActions, recoveries)
+	return slices.Concat(machineFaults, []kind{clockFault, overtakeFault, cutLogFault, checkpointFault, changesKind, incidentKind, successionKind, quietKind, unpinKind, beginParkingKind}, memberFaults, degradations, interruptions, destinationFaults, operatorActions, recoveries, rollbacks)
 }
 
 func kindOf(name string) kind {
@@ -75,8 +77,13 @@ func (r *run) takeSteps() {
 	turn := make(chan struct{}, 1) // held by the running serial step
 
 	for i, s := range r.plan.Steps {
+		k := kindOf(s.Kind)
+		if k.epilogue {
+			continue
+		}
+
 		time.Sleep(time.Until(began.Add(s.At)))
-		switch k := kindOf(s.Kind); {
+		switch {
 		case r.failed(), k.first, k.last:
 		case k.alone:
 			running.Wait()
