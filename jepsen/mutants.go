@@ -59,15 +59,15 @@ func hunts() map[mutant.Name]hunt {
 
 // hunted returns the mutants that this harness should detect. It leaves out those that only the simulator can find, because
 // no workload here changes a spec, delays a webhook, classifies its responses or filters for a file emitter, and no fault
-// aims a deletion at a request or a crash at a handover or a promotion, damages a running node's checkpoint or cuts a log
-// whose events are kept.
+// aims a deletion at a request or a crash at a handover or a promotion, damages a running node's checkpoint, cuts a log
+// whose events are kept or puts back older disks.
 func hunted() []mutant.Name {
 	simulatorOnly := []mutant.Name{
 		"transform-no-verdict", "delays-forgotten", "cancel-not-committed", "classify-ignored",
 		"expiry-forgotten", "expiry-ignores-delay", "base-sent-as-entry", "snapshot-rows-unchecked", "outcomes-cut",
 		"history-not-copied", "new-voter-rejected", "later-term-starves", "stored-type-judged", "range-ends-at-pending",
 		"outdated-runner-fed", "outdated-runner-replays", "discards-forgotten", "steps-in-order",
-		"no-park-from", "poison-overtaken", "conflict-dropped", "barrier-ignored", "history-not-preserved",
+		"no-park-from", "poison-overtaken", "conflict-dropped", "barrier-ignored", "history-not-preserved", "no-timelines",
 	}
 	return slices.DeleteFunc(mutant.All(), func(name mutant.Name) bool { return slices.Contains(simulatorOnly, name) })
 }
