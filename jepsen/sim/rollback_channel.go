@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"slices"
@@ -158,7 +159,7 @@ func (c *rollbackChannel) node() *client.Client {
 	if len(running) == 0 {
 		return c.anyClient()
 	}
-	return c.clientOf(pick(c.dice, running...))
+	return c.clientOf(running[rand.N(len(running))]) // not the dice, or the number of retries would shift the later draws
 }
 
 func (c *rollbackChannel) through(h *host) func() *client.Client {
