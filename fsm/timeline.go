@@ -27,7 +27,8 @@ const microsecond = second / 1e6
 type timeline struct {
 	index uint64
 	id    [16]byte
-	base  uint64 // the wall clock at its beginning, in Unix microseconds; above that of the timeline before
+	stamp int64  // of that entry
+	base  uint64 // the wall clock at its beginning, in Unix microseconds; see nextBase
 }
 
 func (s *state) applyTimeline(c command.Timeline) command.PlainResult {
@@ -43,7 +44,7 @@ func (s *state) openFirstTimeline() {
 }
 
 func (s *state) openTimeline(id [16]byte, unixMicro int64) {
-	next := timeline{index: s.entry.index, id: id, base: max(uint64(max(unixMicro, 0)), s.newestTimeline().base+1)}
+	next := timeline{index: s.entry.index, id: id, stamp: s.stamp, base: s.nextBase(unixMicro)}
 
 	s.timelines = append(s.timelines[:s.timelinesBefore(next.index)], next) // one row per index
 	s.markDirty(rowKey(tableTimelines, next.index))
@@ -51,6 +52,19 @@ func (s *state) openTimeline(id [16]byte, unixMicro int64) {
 
 	// A plugin's epoch includes the base, so a node that has just started must apply this entry before it gets a lease.
 	s.moved = true
+}
+
+// nextBase returns the base of a timeline that begins now. Bases must not fall, so after a leader whose wall clock was ahead, they
+// go on with the cluster's time. If they stood still until the wall clock caught up, an older disk would use them again.
+func (s *state) nextBase(unixMicro int64) uint64 {
+	wall := uint64(max(unixMicro, 1))
+	if len(s.timelines) == 0 {
+		return wall
+	}
+
+	previous := s.newestTimeline()
+	elapsed := uint64((s.stamp - previous.stamp) / microsecond)
+	return max(wall, previous.base+max(elapsed, 1))
 }
 
 // timelinesBefore returns the number of timelines that began before an entry. The entry belongs to the last of them.
@@ -196,18 +210,21 @@ func (m *Machine) PluginEpoch(ref delivery.EmitterRef, epoch uint64) uint64 {
 // appendTimeline encodes a timeline.
 //
 //	key    index
-//	value  id [16], base n
+//	value  id [16], stamp z, base n
 func appendTimeline(dst []byte, s *state, id rowID) ([]byte, bool) {
 	i, ok := slices.BinarySearchFunc(s.timelines, id.nums[0], func(t timeline, index uint64) int { return cmp.Compare(t.index, index) })
 	if !ok {
 		return dst, false
 	}
-	return wire.AppendUint(append(dst, s.timelines[i].id[:]...), s.timelines[i].base), true
+
+	t := &s.timelines[i]
+	return wire.AppendUint(wire.AppendInt(append(dst, t.id[:]...), t.stamp), t.base), true
 }
 
 func readTimeline(s *state, id rowID, r *wire.Reader) {
 	t := timeline{index: id.nums[0]}
 	copy(t.id[:], r.Raw(len(t.id)))
+	t.stamp = r.Int()
 	t.base = r.Uint()
 	s.timelines = append(s.timelines, t)
 }

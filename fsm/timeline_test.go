@@ -130,6 +130,20 @@ func TestNewMarksAreAboveThoseOfALongLostFutureWithALateElection(t *testing.T) {
 	require.Greater(t, older.accept(e, "").mark, last.mark)
 }
 
+func TestNewMarksAreAboveLostOnesAfterALeaderWhoseClockWasAhead(t *testing.T) {
+	lost, e := withOwnedEmitter(t)
+	lost.raiseLevel()
+	lost.apply(command.Timeline{ID: [16]byte{9}, Wall: lost.stamp + 3600*second})
+	older := lost.copyOfDisk()
+
+	lost.elect()
+	old := lost.accept(e, "")
+
+	older.stamp = lost.stamp
+	older.elect()
+	require.Greater(t, older.accept(e, "").mark, old.mark)
+}
+
 func TestEventsOfTheFirstLevelKeepTheirIDsAndMarks(t *testing.T) {
 	r, e := withOwnedEmitter(t)
 	before := r.accept(e, "")
