@@ -94,7 +94,8 @@ func TestAnOlderDiskOverwritesNoDeliveredFile(t *testing.T) {
 
 func TestTheReceiptOfALostMessageDeletesNoNewOne(t *testing.T) {
 	withQueues(t, 3, func(t *testing.T, q queues) {
-		q.declare(`"order":"key"`, "")
+		q = q.on("q.fifo")
+		q.must("CreateQueue", params{"Attributes": map[string]string{"FifoQueue": "true", "ContentBasedDeduplication": "true"}})
 		q.send("pending")
 		pending := q.gets(600, "pending")[0]
 		putBack := q.snapshotDisks()
@@ -167,5 +168,30 @@ func TestAReaderOutlivesElectionsButIsSentBackAfterAnOlderDisk(t *testing.T) {
 				require.Equal(t, append([]string{"kept"}, all...), again)
 			}
 		}
+	})
+}
+
+func TestTheIDOfALostReminderCancelsNoNewOne(t *testing.T) {
+	withQueues(t, 1, func(t *testing.T, q queues) {
+		q.declare("", "", `{"name":"reminders","kind":"stdout","delay":"1h"}`)
+		remind := func() string {
+			q.sendWords("reminder")
+			time.Sleep(time.Second)
+			page := ask[apitype.DelayedPage](q.nodes[0], "GET /v1/channels/c/delayed", "")
+			require.Len(t, page.Events, 1)
+			return page.Events[0].ID
+		}
+		cancel := func(id string) int {
+			code, _ := q.nodes[0].request("POST", "/v1/delayed/"+id+"/cancel", "application/json", strings.NewReader(`{"reason":"again"}`))
+			return code
+		}
+
+		putBack := q.snapshotDisks()
+		lost := remind()
+		putBack()
+		fresh := remind()
+
+		require.Equal(t, http.StatusNotFound, cancel(lost))
+		require.Equal(t, http.StatusOK, cancel(fresh))
 	})
 }

@@ -123,7 +123,7 @@ func (a delayedAPI) delayedPageOf(ch fsm.ChannelInfo, page pending.Page) apitype
 	calendar := a.deps.Machine.Calendar()
 	for _, d := range page.Events {
 		out.Events = append(out.Events, apitype.DelayedEvent{
-			ID:          d.ID.String(),
+			ID:          d.ID.Text(a.deps.Machine),
 			Channel:     ch.Name,
 			Emitter:     d.Emitter,
 			Position:    apitype.Position(d.Position),
@@ -155,9 +155,9 @@ func (a delayedAPI) targetOf(ctx context.Context, r *http.Request, in body[apity
 		return nil, prob
 	}
 
-	id, wellFormed := pending.ParseID(r.PathValue("id"))
+	id, known := pending.ParseID(a.deps.Machine, r.PathValue("id"))
 	e, exists := a.deps.Machine.Emitter(id.Ref)
-	if !wellFormed || !exists || id.Seq <= e.StartSeq || id.Seq >= e.NextSeq {
+	if !known || !exists || id.Seq <= e.StartSeq {
 		return nil, a.reject(ctx, action, newProblem(http.StatusNotFound, apitype.KindNotFound, "no such delayed event",
 			fmt.Sprintf("%.64q is not the id of a delayed event; penstock delayed list prints the ids", r.PathValue("id"))).notCommitted())
 	}

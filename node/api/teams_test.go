@@ -29,7 +29,7 @@ type teamRequest struct{ id, query, body string }
 // requestsForC fills the channel c, and returns the requests of the operators' routes that have no channel in their path.
 func (s *surface) requestsForC() map[string]teamRequest {
 	ids := fmt.Sprintf(`{"ids":[%q],"reason":"r"}`, s.DeadLetters("n1", 1)[0])
-	delayed := pending.ID{Ref: s.Emitter("c", "e").EmitterRef, Seq: 1}.String()
+	delayed := pending.ID{Ref: s.Emitter("c", "e").EmitterRef, Seq: 1}.Text(s.Machine)
 
 	const start = `{"channel":"c","emitter":"e","kind":"dead_letters"}`
 	var job apitype.Job

@@ -171,7 +171,7 @@ func (s *Service) explainPending(ctx context.Context, f found, em fsm.EmitterInf
 	barrier := s.barrierBefore(em, f.seq)
 	switch {
 	case isDelayed:
-		explainDelayed(em, id, due, d)
+		explainDelayed(em, id.Text(s.machine), due, d)
 	case em.Owner == "":
 		d.Next = "it is waiting for the emitter to be assigned to a node"
 	case run.Last > em.DecidedSeq && em.Paused && s.machine.UndecidedOf(em.EmitterRef).AwaitsPoison:
@@ -209,8 +209,8 @@ func (s *Service) barrierBefore(em fsm.EmitterInfo, seq uint64) *fsm.Barrier {
 	return nil
 }
 
-func explainDelayed(em fsm.EmitterInfo, id pending.ID, due int64, d *apitype.Delivery) {
-	d.DelayedID = id.String()
+func explainDelayed(em fsm.EmitterInfo, id string, due int64, d *apitype.Delivery) {
+	d.DelayedID = id
 	dueAt := em.Calendar.CurrentTime(due)
 	d.NextAttempt = dueAt.Format(time.RFC3339Nano)
 	d.Next = "it is delayed until " + dueAt.Format(time.RFC3339)

@@ -22,15 +22,20 @@ type ID struct {
 
 const idFormat = "delayed-%d-%d-%d"
 
-// String returns the form that users see.
-func (id ID) String() string {
-	return fmt.Sprintf(idFormat, id.Ref.ChannelIndex, id.Ref.EmitterIndex, id.Seq)
+// Text returns the form that users see. It has the event's mark, so that it names no other event after a restore.
+func (id ID) Text(m *fsm.Machine) string {
+	return fmt.Sprintf(idFormat, id.Ref.ChannelIndex, id.Ref.EmitterIndex, m.Marks(id.Ref.ChannelIndex).Of(id.Seq))
 }
 
-// ParseID is the inverse of ID.String, and accepts no other spelling.
-func ParseID(text string) (id ID, ok bool) {
-	_, err := fmt.Sscanf(text, idFormat, &id.Ref.ChannelIndex, &id.Ref.EmitterIndex, &id.Seq)
-	return id, err == nil && id.String() == text
+// ParseID is the inverse of ID.Text. It accepts no other spelling, and no id of an event that the channel doesn't have.
+func ParseID(m *fsm.Machine, text string) (id ID, ok bool) {
+	var mark uint64
+	if _, err := fmt.Sscanf(text, idFormat, &id.Ref.ChannelIndex, &id.Ref.EmitterIndex, &mark); err != nil {
+		return id, false
+	}
+
+	id.Seq, ok = m.Marks(id.Ref.ChannelIndex).Seq(mark)
+	return id, ok && id.Text(m) == text
 }
 
 // Selection chooses among pending events. Its zero value selects all.
