@@ -118,6 +118,8 @@ type follower struct {
 	// brokenPage is the announced end of a page that broke off. The position of its last event has no tag, so a node can't tell
 	// from that whether the log has gone back since.
 	brokenPage apitype.Position
+	// wentBack is set from a rewind until the next page.
+	wentBack bool
 }
 
 // page reads the next page. If the log has gone back, it moves to where the node says, and returns no events.
@@ -132,6 +134,13 @@ func (r *follower) page(ctx context.Context, fn func(TailEvent) error) (TailEnd,
 		return TailEnd{}, nil
 	}
 
+	// The events to which a rewind leads may have expired.
+	if first, gone := Gone(err); gone && r.wentBack && first > r.options.From.Index {
+		r.options.From = apitype.Position{Index: first}
+		return TailEnd{}, nil
+	}
+
+	r.wentBack = r.wentBack && err != nil && end.Events == 0
 	r.options.From = end.Next
 	if err != nil && end.Events > 0 && end.announced.HasTag() {
 		r.brokenPage = end.announced
@@ -161,6 +170,7 @@ func (r *follower) checkBrokenPage(ctx context.Context) error {
 
 func (r *follower) goBack(first apitype.Position) {
 	r.options.From = first
+	r.wentBack = true
 	r.options.OnRewind(first)
 }
 

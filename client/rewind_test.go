@@ -11,7 +11,8 @@ import (
 // taggedCursor is the end of the first page of rewindingNode.
 var taggedCursor = apitype.Position{Index: 9, Ordinal: apitype.TagFlag | 77}
 
-// rewindingNode serves the events at 5.0 and 7.0, and then goes back to a log that has others from the index 6 on.
+// rewindingNode serves the events at 5.0 and 7.0, and then goes back to a log that has others. Those below the
+// index 6 have expired.
 func rewindingNode(t *testing.T, breaksFirstPage bool) *Client {
 	return connect(t, serve(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Penstock-Applied", "99")
@@ -26,7 +27,11 @@ func rewindingNode(t *testing.T, breaksFirstPage bool) *Client {
 		case taggedCursor.String():
 			w.Header().Set("Content-Type", "application/problem+json")
 			w.WriteHeader(http.StatusGone)
-			fmt.Fprint(w, `{"type":"urn:penstock:problem:rewound","status":410,"first":6}`)
+			fmt.Fprint(w, `{"type":"urn:penstock:problem:rewound","status":410,"first":3}`)
+		case "3.0":
+			w.Header().Set("Content-Type", "application/problem+json")
+			w.WriteHeader(http.StatusGone)
+			fmt.Fprint(w, `{"type":"urn:penstock:problem:gone","status":410,"first":6}`)
 		case "6.0":
 			fmt.Fprint(w, line(6, 0)+line(8, 0))
 		default:
@@ -46,7 +51,7 @@ func TestFollowGoesBackWithTheLogAndSaysSo(t *testing.T) {
 			ids = append(ids, e.ID)
 		}
 		equal(t, []string{"e5-0", "e7-0", "e6-0", "e8-0"}, ids)
-		equal(t, []apitype.Position{{Index: 6}}, rewinds)
+		equal(t, []apitype.Position{{Index: 3}}, rewinds)
 	}
 }
 
@@ -55,5 +60,5 @@ func TestAReadToTheEndReportsThatTheLogHasGoneBack(t *testing.T) {
 
 	first, gone := Gone(err)
 	holds(t, gone, err)
-	equal(t, uint64(6), first)
+	equal(t, uint64(3), first)
 }

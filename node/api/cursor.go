@@ -1,7 +1,6 @@
 package api
 
 import (
-	"context"
 	"fmt"
 	"hash/crc32"
 	"math/bits"
@@ -117,26 +116,20 @@ func (e rewoundError) Error() string {
 const maxTrailingRaftEntries = 8
 
 // checkCursor returns a rewoundError if the log has gone back behind a cursor. oldest is the channel's first readable index.
-// It reports false if the cursor is ahead of this node, and the node can't confirm that it is current.
-func (a tailAPI) checkCursor(ctx context.Context, c cursor, oldest uint64) (checked bool, err error) {
-	if c.lastRead() > a.deps.Cluster.Applied() {
-		if confirmed, err := a.confirmCurrent(ctx); !confirmed {
-			return false, err
-		}
-	}
-
+// If the cursor is ahead of this node, the node must be current.
+func (a tailAPI) checkCursor(c cursor, oldest uint64) error {
 	rewound := rewoundError{first: max(oldest, 1)}
 	if c.tagBits == 0 {
 		// Without a restore, a position beyond the end is more likely to come from a reader who waits for it.
 		if a.deps.Machine.HasForked() && a.isBeyondEnd(c) {
-			return true, rewound
+			return rewound
 		}
-		return true, nil
+		return nil
 	}
 
 	timeline, certain := a.deps.Machine.TimelineAt(c.lastRead())
 	if c.isIn(timeline) || !certain {
-		return true, nil
+		return nil
 	}
 
 	// If the reader's timeline was lost as a whole, nothing says where the two logs part. Tags can match by chance, and the
@@ -146,7 +139,7 @@ func (a tailAPI) checkCursor(ctx context.Context, c cursor, oldest uint64) (chec
 			rewound.first = timeline.Last + 1
 		}
 	}
-	return true, rewound
+	return rewound
 }
 
 // isBeyondEnd reports whether no node can have read up to a cursor. This node must be current.

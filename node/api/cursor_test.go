@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -116,4 +118,27 @@ func TestAfterARestoreAPlainPositionBeyondTheEndIsSentBack(t *testing.T) {
 	require.Empty(t, s.tail(fmt.Sprint("?from=", end+2)).ids, "another node may know of more of Raft's own entries")
 	require.Equal(t, []string{"a", "b"}, s.goesOnWith(fmt.Sprint(end+1, ".1")))
 	require.Equal(t, []string{"a", "b"}, s.goesOnWith(fmt.Sprint(end+30)))
+}
+
+func TestAnElectionDoesNotRewindAPositionInTheFuture(t *testing.T) {
+	_, s := twoFutures(t)
+	next := s.tail(fmt.Sprint("?from=", s.Applied()+5)).next
+
+	s.elect(3)
+	require.Equal(t, next, s.tail("?from="+next).next)
+}
+
+func TestANodeThatIsCutOffKeepsACursorThatIsAheadOfIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ahead, s := twoFutures(t)
+		ahead.elect(3)
+		ahead.Send("orders", "c")
+		from := ahead.tail("").next
+		s.hangInReadIndex()
+
+		began := time.Now()
+		require.Equal(t, from, s.tail("?from="+from).next)
+		require.Equal(t, maxCatchUp, time.Since(began))
+		require.Equal(t, 503, s.get("/v1/channels/orders/events?wait=1s&from="+from).code)
+	})
 }

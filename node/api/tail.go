@@ -39,6 +39,8 @@ const (
 
 	// tailPause is the least time between two scans of a waiting tail, so that entries accumulate.
 	tailPause = 10 * time.Millisecond
+	// maxCatchUp is how long a read without a wait lets a node catch up with its cursor.
+	maxCatchUp = 500 * time.Millisecond
 	// maxTailWrite is the time a client has to read a page.
 	maxTailWrite = 30 * time.Second
 )
@@ -82,29 +84,12 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 		q.from.Position = event.Position{Index: a.deps.Machine.IndexBefore(ch.Index, a.deps.Machine.Calendar().Stamp(q.since))}
 	}
 
-	// A reader that doesn't wait accepts an old state, so it gets an empty page even from a node that is cut off.
-	checked, err := a.checkCursor(ctx, q.from, first)
-	if err != nil && (checked || q.wait > 0) {
-		readProblem(err).write(w)
-		return
-	}
-
 	slot := pageSlot{of: a.pages, owner: actorOf(r)}
 	defer slot.leave()
-	if err := slot.enter(ctx); err != nil {
-		noPageSlot().write(w)
+	body, next, prob := a.pageAfter(ctx, &slot, ch.Index, q, first)
+	if prob != nil {
+		prob.write(w)
 		return
-	}
-
-	var body []byte
-	next := q.from
-	if checked {
-		var end event.Position
-		if body, end, err = a.page(ctx, &slot, ch.Index, q); err != nil {
-			readProblem(err).write(w)
-			return
-		}
-		next = a.cursorAt(end)
 	}
 
 	// The only member with some entries may have gone down while the request waited, and the page then skipped them too. If it
@@ -133,6 +118,50 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 	if err == nil && body != nil {
 		pageBuffers.Put(&body)
 	}
+}
+
+// pageAfter returns the page that follows the query's cursor, and the cursor at its end. oldest is the channel's first readable index.
+func (a tailAPI) pageAfter(ctx context.Context, slot *pageSlot, channelIndex uint64, q tailQuery, oldest uint64) ([]byte, cursor, *problem) {
+	reached, err := a.catchUpWith(ctx, q)
+	if err != nil {
+		return nil, q.from, readProblem(err)
+	}
+	if !reached {
+		return nil, q.from, nil
+	}
+	if err := a.checkCursor(q.from, oldest); err != nil {
+		return nil, q.from, readProblem(err)
+	}
+
+	if err := slot.enter(ctx); err != nil {
+		return nil, q.from, noPageSlot()
+	}
+	body, end, err := a.page(ctx, slot, channelIndex, q)
+	if err != nil {
+		return nil, q.from, readProblem(err)
+	}
+
+	// The timeline of an entry that doesn't exist yet is unknown.
+	if end == q.from.Position && q.from.lastRead() > a.deps.Cluster.Applied() {
+		return body, q.from, nil
+	}
+	return body, a.cursorAt(end), nil
+}
+
+// catchUpWith makes this node current if the query's cursor is ahead of it, and reports whether the cursor can be checked.
+func (a tailAPI) catchUpWith(ctx context.Context, q tailQuery) (reached bool, err error) {
+	if q.from.lastRead() <= a.deps.Cluster.Applied() {
+		return true, nil
+	}
+	if q.wait > 0 {
+		return a.confirmCurrent(ctx)
+	}
+
+	// A reader that doesn't wait accepts an old state, so it gets an empty page from a node that is cut off.
+	ctx, cancel := context.WithTimeout(ctx, maxCatchUp)
+	defer cancel()
+	reached, _ = a.confirmCurrent(ctx)
+	return reached, nil
 }
 
 // noteMissing tells the client if its page has skipped events of the channel that retention still keeps.
