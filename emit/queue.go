@@ -59,7 +59,7 @@ type Receive struct {
 
 // Receipt names one receive of an event. Attempt counts from 1.
 type Receipt struct {
-	Seq     uint64
+	Seq     uint64 // outside the queue's owner, this is the event's mark instead
 	Attempt uint32
 }
 

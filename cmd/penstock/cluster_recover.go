@@ -92,7 +92,7 @@ func localActor() string {
 
 func printRecovery(w io.Writer, r *storage.RecoverReport) {
 	row(w, "node:", fmt.Sprintf("%s of cluster %s %s", r.Node, r.Cluster, r.OldClusterID))
-	// Operators choose a survivor and rewind consumers by this index, so it leaves out the entries that are cut off.
+	// Operators choose a survivor by this index, so it leaves out the entries that are cut off.
 	row(w, "log LAST:", fmt.Sprintf("%d (from %d, term %d)", r.LastKept(), r.FirstIndex, r.Term))
 	row(w, "state:", fmt.Sprintf("%d, needed from %d on", r.State, r.Floor))
 	if u := r.Unknown; u != nil && u.Index != r.CutAt {

@@ -18,7 +18,7 @@ import (
 //	key               value
 //	PREFIX epoch      the epoch of the last writer, in decimal
 //	PREFIX barrier    random text
-//	PREFIX N          512 bytes: bit i%8 of byte i/8 is set if the event with the sequence number 4096*N + i is written
+//	PREFIX N          512 bytes: bit i%8 of byte i/8 is set if the event with the number (Delivery.Seq) 4096*N + i is written
 //	PREFIX N/JOB      the same for a replay job; these stay, because a sink does not learn of the end of a job
 //
 // Marks are per event, because two attempts of one batch can have different events.

@@ -63,7 +63,7 @@ func (s *sink) Prepare(_ context.Context, version *plugin.SchemaVersion) error {
 	return nil
 }
 
-// outcomes has the results so far, by sequence number.
+// outcomes has the results so far, by mark.
 type outcomes map[uint64]*plugin.Result
 
 func (o outcomes) set(seqs []uint64, r *plugin.Result) {
@@ -202,7 +202,7 @@ func (s *sink) encode(ctx context.Context, deliveries []*plugin.Delivery, known 
 	})
 }
 
-// content returns the sequence numbers in an object. It downloads the object only if they are not the expected ones.
+// content returns the marks in an object. It downloads the object only if they are not the expected ones.
 func (s *sink) content(ctx context.Context, name string, expected []uint64) ([]uint64, error) {
 	digest, err := s.bucket.digest(ctx, name)
 	if err != nil || digest == digestOf(expected) {

@@ -35,7 +35,7 @@ func (v *view) barrierDelay(e *emitter, b fsm.Barrier) delay {
 	info, _ := v.deps.Machine.Emitter(b.AwaitedRef)
 	_, parked := v.deps.Machine.Parked(b.AwaitedRef)
 	switch {
-	case info.Paused:
+	case info.OwnPause:
 		d.cause += ", and is paused"
 		d.remedy = "Resume " + awaited + ", or purge the events that it should not send."
 		d.command = "penstock emitter resume " + awaited
