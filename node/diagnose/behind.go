@@ -102,7 +102,11 @@ func ratesOf(steps []history.Step) (arriving, leaving float64) {
 
 	first, last := steps[0], steps[len(steps)-1]
 	seconds := float64(last.At - first.At)
-	return max(0, resolved+float64(last.Pending-first.Pending)) / seconds, (resolved - discarded) / seconds
+
+	// Pending is a step's highest, so it still includes a burst that has left later in that step. Counting the burst of the last
+	// step as well would take it for arrivals.
+	resolvedBetween := resolved + float64(first.Delivered+first.Failed) - float64(last.Delivered+last.Failed)
+	return max(0, resolvedBetween+float64(last.Pending-first.Pending)) / seconds, (resolved - discarded) / seconds
 }
 
 // drainOf returns the rates since the peak of the backlog, and whether it drains. The events of one burst are equally old, so the
