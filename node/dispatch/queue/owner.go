@@ -9,6 +9,7 @@ import (
 
 	"penstock/cluster/peer"
 	"penstock/emit"
+	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/internal/loop"
 )
@@ -138,7 +139,11 @@ func (s *Service) withLease(q request) emit.Receive {
 
 // settleHere applies the settlements whose marks belong to an event. The events of the others no longer exist.
 func (s *Service) settleHere(ctx context.Context, c *emit.Control, q request) (result, error) {
-	marks := s.deps.Machine.Marks(q.Ref.ChannelIndex)
+	marks, err := s.marksFor(ctx, q)
+	if err != nil {
+		return result{}, err
+	}
+
 	res := result{Settled: slices.Repeat([]emit.Settled{emit.NotPending}, len(q.Settlements))}
 
 	var known []emit.Settlement
@@ -160,6 +165,24 @@ func (s *Service) settleHere(ctx context.Context, c *emit.Control, q request) (r
 		res.Settled[places[i]] = settled[i]
 	}
 	return res, err
+}
+
+// marksFor returns marks that include every event of the settlements that exists. A node that has been replaced as the owner may
+// not have applied them yet, and would tell a worker that its message is gone.
+func (s *Service) marksFor(ctx context.Context, q request) (fsm.Marks, error) {
+	marks := s.deps.Machine.Marks(q.Ref.ChannelIndex)
+	isUnknown := func(settlement emit.Settlement) bool {
+		_, known := marks.Seq(settlement.Seq)
+		return !known
+	}
+	if !slices.ContainsFunc(q.Settlements, isUnknown) {
+		return marks, nil
+	}
+
+	if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
+		return fsm.Marks{}, err
+	}
+	return s.deps.Machine.Marks(q.Ref.ChannelIndex), nil
 }
 
 // settle applies the settlements, and checks the state machine for events that the Run no longer has. A worker must not
