@@ -52,14 +52,19 @@ func mayFail(in Input, f *facts, job history.Action) bool {
 	if e.everSelects() || e.wasStrict() || rejectedSince(f, e.Name, job.From) {
 		return true
 	}
-	if job.Kind != history.DeliveredJob {
-		return false
+
+	invalid := 0
+	for k, v := range f.fates {
+		if k.channel == e.Channel && v.trait.Invalid {
+			invalid++
+		}
 	}
 
-	hasInvalid := false
-	for k, v := range f.fates {
-		hasInvalid = hasInvalid || (k.channel == e.Channel && v.trait.Invalid)
+	// Without force, a job of dead letters holds back the poison that is still invalid.
+	if job.Kind != history.DeliveredJob {
+		return !job.Force && job.Job.Failed <= invalid
 	}
+	hasInvalid := invalid > 0
 
 	// An event can only be behind a pending one with its key if it was resolved without a delivery.
 	resolvedUnsent := hasInvalid || in.purged(e.Name)+in.discarded(e.Name) > 0 || f.tries[e.Name].rejected > 0
