@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"cmp"
+
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 )
@@ -17,13 +19,16 @@ func (s *state) cancel(c command.Cancel) command.LettersResult {
 
 	result := command.LettersResult{Status: command.OK, States: make([]delivery.LetterState, len(c.Seqs))}
 	var ranges []command.Outcome
+
+	// Nothing has been sent since a hold began, so an event that has fallen due in the outage can still be cancelled.
+	inTime := cmp.Or(s.heldSince, s.stamp) <= c.Deadline
 	for i, seq := range c.Seqs {
 		// An event that was sent a moment ago may be in the open batch, and only closed batches have outcomes.
 		if seq > e.cut && seq <= e.ch.seq {
 			s.cutOpen(e)
 		}
 
-		result.States[i] = e.cancelState(seq, s.stamp <= c.Deadline)
+		result.States[i] = e.cancelState(seq, inTime)
 		if result.States[i] == command.CancelDone {
 			ranges = extendRanges(ranges, seq)
 		}

@@ -30,7 +30,7 @@ func (s *state) hold(h command.Hold) command.PlainResult {
 	}
 
 	if h.Held {
-		s.heldSince = max(s.stamp, 1)
+		s.heldSince = max(s.entry.previousStamp, 1)
 		s.skipCleanups()
 		s.moved = true // A node that joins must apply the hold before it gets a lease.
 	} else {
@@ -72,7 +72,7 @@ func (s *state) extendDedup(by int64) {
 // Held reports whether the cluster is held.
 func (m *Machine) Held() bool { return m.HeldSince() != 0 }
 
-// HeldSince returns the stamp at which the hold began, or 0 if there is none.
+// HeldSince returns the stamp of the last entry before the hold, at which the backup or the disk ends. It is 0 if there is no hold.
 func (m *Machine) HeldSince() int64 {
 	m.mu.RLock()
 	defer m.mu.RUnlock()

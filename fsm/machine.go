@@ -173,8 +173,9 @@ func (s *state) applyEntry(index, term uint64, data []byte) ([][]byte, error) {
 	// If a hash is due for comparison between nodes, record it before this entry changes anything. Then advance the time,
 	// so that the commands see the state after any expiry that their stamp causes.
 	s.recordHashIfDue(index)
+	previousStamp := s.stamp
 	s.advance(entry.Stamp)
-	s.entry = entryState{index: index}
+	s.entry = entryState{index: index, previousStamp: previousStamp}
 
 	results := make([][]byte, len(entry.Commands))
 	var out []byte

@@ -83,11 +83,12 @@ type state struct {
 
 // entryState is the state shared by the commands of one entry.
 type entryState struct {
-	index    uint64
-	requests int    // request commands so far
-	ordinal  uint32 // of the next event
-	rejects  *EntryRejects
-	news     news
+	index         uint64
+	previousStamp int64  // of the entry before
+	requests      int    // request commands so far
+	ordinal       uint32 // of the next event
+	rejects       *EntryRejects
+	news          news
 }
 
 func newState() *state {

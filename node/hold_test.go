@@ -226,6 +226,30 @@ func TestPurgesDiscardsAndCancellationsWorkWhileAClusterIsHeld(t *testing.T) {
 	})
 }
 
+func TestAReminderThatFellDueDuringTheOutageCanBeCancelledWhileTheClusterIsHeld(t *testing.T) {
+	eachHolder(t, func(t *testing.T, q queues, hold func()) {
+		hook := newCountingHook(t, 200)
+		q.declare("", "", hook.emitter("reminder", `,"delay":"1m"`))
+		q.sendTyped("by-producer", "order")
+		q.sendTyped("by-operator", "order")
+		q.sendTyped("by-type", "junk")
+		q.sendTyped("wanted", "order")
+		hold()
+		time.Sleep(2 * time.Minute)
+
+		cancelled := ask[apitype.CancelResult](q.nodes[0], "POST /v1/channels/c/cancel", `{"source":"/shop","id":"by-producer"}`)
+		require.Contains(t, cancelled.Emitters, apitype.Cancellation{Emitter: "reminder", Status: "cancelled"})
+
+		explained := ask[apitype.Explained](q.nodes[0], "GET /v1/events/by-operator", "")
+		require.Equal(t, "cancelled", q.cancel(explained.Events[0].Deliveries[1].DelayedID))
+		require.EqualValues(t, 1, q.operate("emitters/c/reminder/delayed/cancel", `{"type":"junk","reason":"again"}`)["cancelled"])
+
+		q.resumeCluster()
+		time.Sleep(time.Minute)
+		require.EqualValues(t, 1, hook.requests.Load())
+	})
+}
+
 func TestNoPauseEndsTheHoldOfABackupOrADisk(t *testing.T) {
 	t.Parallel()
 	bubble.Test(t, func(t *testing.T) {

@@ -278,7 +278,7 @@ func (s *Service) cancelSelectedHere(ctx context.Context, q Bulk) (BulkResult, e
 	times := s.timetableOf(e)
 	for {
 		var found []candidate
-		now := s.deps.Cluster.Now().UnixNano()
+		now := s.sentUntil()
 		next, err := s.visitPending(ctx, e, out.Next, q.Last, func(d *emit.Delivery) bool {
 			if q.Selection.selects(d) {
 				if due, ok := times.dueOf(ctx, d); ok && due > now {
@@ -371,7 +371,14 @@ func (s *Service) commitCancel(ctx context.Context, e *fsm.EmitterInfo, candidat
 		return result, nil, errSpecChanged
 	}
 
-	now := s.deps.Cluster.Now().UnixNano()
+	// A resume may have come first without this node's knowledge, and the emitter is then about to send all that is due.
+	if s.deps.Machine.Held() {
+		if _, err := s.deps.Cluster.ReadIndex(ctx); err != nil {
+			return result, nil, fmt.Errorf("%w: %w", errCommit, err)
+		}
+	}
+
+	now := s.sentUntil()
 	for i, c := range inTime {
 		switch committed.States[i] {
 		case command.CancelDone:
@@ -397,7 +404,7 @@ func (s *Service) commitCancel(ctx context.Context, e *fsm.EmitterInfo, candidat
 
 // inTime returns the candidates that can still be cancelled.
 func (s *Service) inTime(e *fsm.EmitterInfo, candidates []candidate, sentEarly map[ID]earlySend) []candidate {
-	earliest := s.deps.Cluster.Now().Add(CancelMargin).UnixNano()
+	earliest := s.sentUntil() + int64(CancelMargin)
 	return slices.DeleteFunc(slices.Clone(candidates), func(c candidate) bool {
 		if c.due < earliest {
 			return true

@@ -169,5 +169,10 @@ func (s *Service) DueOf(ctx context.Context, id ID) (due int64, delayed bool) {
 		found = found || (ok && d.Seq == id.Seq)
 		return true
 	})
-	return due, err == nil && found && due > s.deps.Cluster.Now().UnixNano()
+	return due, err == nil && found && due > s.sentUntil()
+}
+
+// sentUntil returns the stamp up to which due events may have been sent. That is the present, unless the cluster is held.
+func (s *Service) sentUntil() int64 {
+	return cmp.Or(s.deps.Machine.HeldSince(), s.deps.Cluster.Now().UnixNano())
 }
