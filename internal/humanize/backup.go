@@ -7,7 +7,7 @@ import "time"
 func BackupLoss(saved, unsavedSince, now time.Time) string {
 	switch {
 	case saved.IsZero():
-		return "Backup: none is known in the bucket. Losing all disks now would lose everything."
+		return "Backup: none of this cluster is known in the bucket. Losing all disks now would lose everything."
 	case unsavedSince.IsZero():
 		return "Backup: the bucket is up to date. Losing all disks now would lose nothing."
 	}

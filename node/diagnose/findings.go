@@ -155,7 +155,7 @@ func (v *view) noLeaderFinding(nodes []apitype.Node, voters, reachable int) apit
 		Command:     "penstock cluster status",
 		Cause:       fmt.Sprintf("It reaches %d of %s", reachable, humanize.Count(voters, "voter")),
 		Consequence: stopped + "Acknowledged events are safe as long as a majority of the voters still have their disks.",
-		Remedy:      "Start or reconnect the missing nodes. A majority of the voters must reach each other.",
+		Remedy:      "Start or reconnect the missing nodes. A majority of the voters must reach each other. If their disks are lost, see docs/operate/recover.md.",
 	}
 
 	// A node that has just died still counts as reachable for a moment, but it sends no status.

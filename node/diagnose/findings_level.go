@@ -126,7 +126,7 @@ func (h *heldLevel) finding() apitype.Finding {
 	}
 
 	f := apitype.Finding{
-		Title:       fmt.Sprintf("The cluster is held at feature level %d", h.level),
+		Title:       fmt.Sprintf("The cluster stays at feature level %d", h.level),
 		Cause:       strings.Join(causes, " "),
 		Consequence: fmt.Sprintf("The features and fixes of level %d stay switched off.", h.supported),
 		Remedy:      strings.Join(remedies, " "),

@@ -86,7 +86,7 @@ func TestAHeldLevelIsOneWarningThatNamesItsCauses(t *testing.T) {
 				findings := c.levelFindings(t)
 				require.Len(t, findings, 1)
 				require.Equal(t, apitype.Warning, findings[0].Severity)
-				require.Equal(t, "The cluster is held at feature level 1", findings[0].Title)
+				require.Equal(t, "The cluster stays at feature level 1", findings[0].Title)
 				require.Equal(t, test.cause, findings[0].Cause)
 				require.Equal(t, test.node, findings[0].Node)
 				require.Contains(t, findings[0].Remedy, "roll back", "every remedy ends that option")

@@ -320,7 +320,8 @@ func noFullBackup(catalog *Catalog, faults []error) error {
 	if len(faults) > 0 {
 		return errors.Join(append(faults, errors.New("no good moment is left before the requested one, because it needs an intact full backup"))...)
 	}
-	return fmt.Errorf("the requested moment is before the oldest full backup: cluster %s has %s", catalog.ClusterID, catalog.describeSpans())
+	return fmt.Errorf("the requested moment is before the oldest full backup: cluster %s has %s; "+
+		"if it was restored or recovered since that moment, pass its former id with --cluster-id", catalog.ClusterID, catalog.describeSpans())
 }
 
 const undeleteAdvice = "if objects were deleted from a bucket with versioning, remove their delete markers to get them back"
