@@ -135,7 +135,7 @@ func printedCommands(t *testing.T, dirs ...string) (all []printedCommand) {
 
 // notCommands are the words that follow "penstock" in the domains of hashes, in the headers of files and in prose.
 var notCommands = []string{
-	"acceptor", "command", "compaction", "dead", "dialler", "directory", "hello", "history", "id", "ids", "kept", "receipt",
+	"acceptor", "command", "compaction", "dead", "dialler", "directory", "hello", "history", "id", "ids", "kept", "receipt", "timeline",
 	"backup chain", "job batch", "job end", "job event",
 }
 
