@@ -56,7 +56,7 @@ func TestBackupPagesRunAsPrinted(t *testing.T) {
 		`kill -9 $(cat n1.pid n2.pid n3.pid); wait $(cat n1.pid n2.pid n3.pid) || true; rm -r n1 n2 n3`,
 		"("+asFirstNode+"n1\n"+verifyAndRestore+")",
 		`node n1 7070; penstock health --ready --wait 1m --addr 127.0.0.1:7070; node n2 7080; node n3 7090`,
-		restore[2], `penstock cluster resume --yes`,
+		restore[2], `penstock cluster resume --yes; penstock emitter resume orders/archive`,
 		`missing before "after the restore"`,
 		`for n in $(cat before); do until grep -rqF --include='*.ndjson' "$n" n1 n2 n3; do sleep 0.2; done; done`,
 		`kill $(cat n1.pid n2.pid n3.pid); wait $(cat n1.pid n2.pid n3.pid); echo all ended`)
