@@ -47,7 +47,7 @@ func (s *state) initCluster(c command.ClusterInit) command.PlainResult {
 //	"created"  last creation index n
 //	"feature"  level n
 //	"guard"    the stamp until which unknown offsets are guarded z; only after an OffsetGuard
-//	"hold"     the stamp at which the hold began z; only while the cluster is held
+//	"hold"     the stamp of the last entry before the hold z; only while the cluster is held
 //	"upgrade"  index n; only if events were accepted before level 2
 func appendMeta(dst []byte, s *state, id rowID) ([]byte, bool) {
 	switch id.row {
@@ -80,15 +80,18 @@ func readMeta(s *state, id rowID, r *wire.Reader) {
 	case rowFeature:
 		s.feature = r.Uint()
 	case rowGuard:
-		if s.newOffsetsGuardedUntil = r.Int(); s.newOffsetsGuardedUntil == 0 {
+		s.newOffsetsGuardedUntil = r.Int()
+		if s.newOffsetsGuardedUntil == 0 {
 			r.Fail("a guard until stamp 0")
 		}
 	case rowHold:
-		if s.heldSince = r.Int(); !s.held() {
+		s.heldSince = r.Int()
+		if s.heldSince == 0 {
 			r.Fail("a hold since stamp 0")
 		}
 	case rowUpgrade:
-		if s.upgradeIndex = r.Uint(); s.upgradeIndex == 0 {
+		s.upgradeIndex = r.Uint()
+		if s.upgradeIndex == 0 {
 			r.Fail("an upgrade at index 0")
 		}
 	case rowCluster:

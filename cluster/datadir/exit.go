@@ -73,7 +73,8 @@ func OnlyCopy(what string) error {
 		what, OlderCopy)
 }
 
-// OlderCopy points to the steps for an older copy of a disk, which an operator who reads of a backup may think of instead.
+// OlderCopy points to the steps for an older copy of a disk. Messages that suggest a backup include it, because an operator
+// may reach for a volume snapshot instead.
 const OlderCopy = "to go back to an older copy of the disk, see docs/operate/recover.md#go-back-to-a-copy-of-a-disk"
 
 // KeepName tells the operator how a node with a lost directory can avoid a new node id.

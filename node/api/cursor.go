@@ -79,13 +79,13 @@ func (c cursor) lastRead() uint64 {
 // in returns the cursor with the tag of a timeline.
 func (c cursor) in(t fsm.Timeline) cursor {
 	c.tagBits = max(0, cursorSharedBits-bits.Len32(c.Ordinal))
-	c.tag = lowBits(crc32.ChecksumIEEE(t.ID[:]), c.tagBits)
+	c.tag = tagOf(t, c.tagBits)
 	return c
 }
 
-func (c cursor) isIn(t fsm.Timeline) bool {
-	return c.tag == lowBits(crc32.ChecksumIEEE(t.ID[:]), c.tagBits)
-}
+func (c cursor) isIn(t fsm.Timeline) bool { return c.tag == tagOf(t, c.tagBits) }
+
+func tagOf(t fsm.Timeline, tagBits int) uint32 { return lowBits(crc32.ChecksumIEEE(t.ID[:]), tagBits) }
 
 // cursorAt returns the cursor for a position that this node has read up to. It has no tag below feature level 2, because a node of
 // 0.3.0 would take the tag for an ordinal, and skip events.
@@ -135,7 +135,8 @@ func (a tailAPI) checkCursor(c cursor, oldest uint64) error {
 	// If the reader's timeline was lost as a whole, nothing says where the two logs part. Tags can match by chance, and the
 	// earliest match skips the least.
 	for timeline.First > 0 {
-		if timeline, _ = a.deps.Machine.TimelineAt(timeline.First - 1); c.isIn(timeline) {
+		timeline, _ = a.deps.Machine.TimelineAt(timeline.First - 1)
+		if c.isIn(timeline) {
 			rewound.first = timeline.Last + 1
 		}
 	}

@@ -24,8 +24,6 @@ type RestoreReport struct {
 	NewClusterID string `json:"new_cluster_id"`
 	// Held means that the cluster accepts and sends nothing until an operator resumes it.
 	Held bool `json:"held"`
-	// Paused is always empty. It stays for scripts that resume the emitters which a restore of 0.3.0 has paused.
-	Paused []string `json:"paused"`
 }
 
 // CheckRestore returns the error that Restore would give for its settings, or for directories that are in use. It only reads.
@@ -103,7 +101,6 @@ func (s *Storage) restore(r *archive.Reader, opts backup.RestoreOptions, target 
 		s.Machine.Fork(id)
 		report.NewClusterID = id.String()
 		report.Held = !opts.NoPause
-		report.Paused = []string{}
 		return backup.FirstEntry(s.Machine, s.cfg.MemberID(), r.Header, opts, s.safeguards(report.Held)...), nil
 	}
 

@@ -167,8 +167,8 @@ func (s *Service) settleHere(ctx context.Context, c *emit.Control, q request) (r
 	return res, err
 }
 
-// marksFor returns marks that include every event of the settlements that exists. A node that has been replaced as the owner may
-// not have applied them yet, and would tell a worker that its message is gone.
+// marksFor returns the channel's marks, and catches up first if a settlement has an unknown one. A former owner may not have applied
+// that event yet, and would tell the worker that its message is gone.
 func (s *Service) marksFor(ctx context.Context, q request) (fsm.Marks, error) {
 	marks := s.deps.Machine.Marks(q.Ref.ChannelIndex)
 	isUnknown := func(settlement emit.Settlement) bool {

@@ -100,11 +100,15 @@ func (s *Service) call(ctx context.Context, method string, q request) (result, e
 	}
 
 	res, err := decodeResult(b)
-	if applied, _ := s.deps.Machine.Applied(); err == nil && applied < res.Timeline {
-		_, err = s.deps.Cluster.ReadIndex(peer.WithGrant(ctx, nil))
-	}
 	if err != nil {
 		return result{}, err
+	}
+
+	// Just after an election, this node may not know the timeline from which the messages' ids are computed.
+	if applied, _ := s.deps.Machine.Applied(); applied < res.Timeline {
+		if _, err := s.deps.Cluster.ReadIndex(peer.WithGrant(ctx, nil)); err != nil {
+			return result{}, err
+		}
 	}
 	return res, nil
 }
