@@ -41,6 +41,7 @@ type visit struct {
 	Notice  notice
 	Live    live
 	Ranges  []choice // of time, on a page with charts
+	Gaps    []string // the parts of the page that could not be loaded, each with its cause
 	View    any
 
 	OwnSearch bool // the page has a search box, which replaces that of the frame
@@ -116,6 +117,17 @@ func (v *visit) loadStatus(top int) (err error) {
 	return err
 }
 
+// loaded reports whether a part of the page was loaded without an error. If it wasn't, the page is shown without that part,
+// and says so. part begins a sentence, as "The charts" does.
+func (v *visit) loaded(part string, err error) bool {
+	if err == nil {
+		return true
+	}
+
+	v.Gaps = append(v.Gaps, part+" could not be loaded: "+humanize.Sentence(problemOf(err).Detail))
+	return false
+}
+
 // show responds with a page in its frame.
 func (v *visit) show(page, title string, view any) error {
 	if err := v.loadStatus(0); err != nil {
@@ -178,13 +190,17 @@ func rejection(status int, detail string) error {
 
 type problemView struct{ Detail, Advice string }
 
+// problemOf returns any error in the API's format.
+func problemOf(err error) *client.Problem {
+	if p, ok := client.AsProblem(err); ok {
+		return p
+	}
+	return &client.Problem{Problem: apitype.Problem{Status: http.StatusBadGateway, Detail: strings.TrimPrefix(err.Error(), inProcess+": ")}}
+}
+
 // fail shows why a page or an action has failed.
 func (v *visit) fail(err error) {
-	p, ok := client.AsProblem(err)
-	if !ok {
-		p = &client.Problem{Problem: apitype.Problem{Status: http.StatusBadGateway, Detail: strings.TrimPrefix(err.Error(), inProcess+": ")}}
-	}
-
+	p := problemOf(err)
 	v.Live = live{}
 	v.Ranges = nil
 

@@ -166,6 +166,20 @@ func (b *browser) comesToShow(text string) {
 // press clicks the first visible button or link whose text begins with the label, inside an element of the selector.
 func (b *browser) press(within, label string) {
 	b.t.Helper()
+	x, y := b.locate(within, label)
+	b.do(chromedp.MouseClickXY(x, y), chromedp.MouseEvent(input.DispatchMouseEventTypeMouseMoved, 0, 0))
+}
+
+// doubleClick is click for a person who clicks twice.
+func (b *browser) doubleClick(within, label string) {
+	b.t.Helper()
+	x, y := b.locate(within, label)
+	b.loads(func() { b.do(chromedp.MouseClickXY(x, y), chromedp.MouseClickXY(x, y, chromedp.ClickCount(2))) })
+}
+
+// locate scrolls to the element that press would click, and returns its centre.
+func (b *browser) locate(within, label string) (x, y float64) {
+	b.t.Helper()
 	at := eval[[]float64](b, fmt.Sprintf(`(() => {
 		const e = [...document.querySelectorAll(%q + " :is(a, button, summary, label)")].find(e => e.checkVisibility() && e.innerText.trim().startsWith(%q));
 		if (!e) return [];
@@ -175,7 +189,7 @@ func (b *browser) press(within, label string) {
 		return [box.x + box.width / 2, box.y + box.height / 2];
 	})()`, within, label))
 	require.Len(b.t, at, 2, "%s has no %q:\n%s", within, label, b.text())
-	b.do(chromedp.MouseClickXY(at[0], at[1]), chromedp.MouseEvent(input.DispatchMouseEventTypeMouseMoved, 0, 0))
+	return at[0], at[1]
 }
 
 // click is press for an element that loads a page.
