@@ -192,5 +192,5 @@ func (p *pull) released(batch *trackedBatch) {
 	m.firstDue = time.Unix(0, batch.dueAt)
 	m.since = m.firstDue
 	p.note(m, Outcome{Class: classUnparked, Reason: "an operator has ended its delay"})
-	p.run.outbox.afterCommit(func() { m.respond(ReplayDelivered, "the queue offers it now") })
+	p.run.outbox.afterCommit(func() { m.respondQueued("the queue offers it now") })
 }

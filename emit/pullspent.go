@@ -229,6 +229,6 @@ func (p *pull) unpark(m *message) {
 
 	delete(p.run.stuck, m.trackedBatch)
 	p.note(m, Outcome{Class: classUnparked, Reason: m.reason})
-	p.run.outbox.afterCommit(func() { m.respond(ReplayDelivered, "the queue offers it once more") })
+	p.run.outbox.afterCommit(func() { m.respondQueued("the queue offers it once more") })
 	p.makeReady(m)
 }

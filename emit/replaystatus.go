@@ -40,6 +40,9 @@ type ReplayStatus struct {
 	ID     string
 	State  ReplayState
 	Detail string
+
+	// Deferred is set with ReplayDelivered if the event waits in a queue or for its time.
+	Deferred *Deferral `json:",omitempty"`
 }
 
 // ReplayCounts is the number of ids in each state.

@@ -210,8 +210,17 @@ func (r *runner) retryNow(seq uint64, response chan<- ReplayStatus) {
 
 // respond gives the result to the waiting operator, if there is one.
 func (batch *trackedBatch) respond(state ReplayState, detail string) {
+	batch.respondWith(ReplayStatus{State: state, Detail: detail})
+}
+
+// respondQueued tells the operator that the event is ready for a worker of its queue.
+func (batch *trackedBatch) respondQueued(detail string) {
+	batch.respondWith(ReplayStatus{State: ReplayDelivered, Detail: detail, Deferred: &Deferral{}})
+}
+
+func (batch *trackedBatch) respondWith(status ReplayStatus) {
 	if batch.operator != nil {
-		batch.operator <- ReplayStatus{State: state, Detail: detail}
+		batch.operator <- status
 		batch.operator = nil
 	}
 }

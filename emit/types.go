@@ -17,6 +17,7 @@ type (
 	Batch    = sink.Batch
 	Prior    = sink.Prior
 	Obstacle = sink.Obstacle
+	Deferral = sink.Deferral
 	Result   = sink.Result
 )
 

@@ -63,6 +63,6 @@ func TestExplainDoesNotClaimThatAReplayDeliveredAnEventThatIsNotDue(t *testing.T
 
 		event := ask[apitype.Event](in.running, "GET /v1/channels/orders/events/"+refund.Position.String(), "")
 		require.Zero(t, in.requests.Load())
-		require.Contains(t, event.Deliveries[0].Next, "as a delayed copy")
+		require.Contains(t, event.Deliveries[0].Next, "made a copy that was scheduled for")
 	})
 }

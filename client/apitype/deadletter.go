@@ -94,6 +94,9 @@ type ActionStatus struct {
 	Status string `json:"status"`
 	Detail string `json:"detail,omitempty"`
 
+	// Deferred is set with the status delivered if the event waits in a queue or for its due time.
+	Deferred *Deferral `json:"deferred,omitempty"`
+
 	// Events is the size of the id's batch, if the action takes several events at once. Batch is then the same for all ids of
 	// that batch.
 	Events int    `json:"events,omitempty"`

@@ -55,6 +55,11 @@ type Emitter struct {
 	Queue       *Queue    `json:"queue,omitempty"`
 }
 
+// AwaitsRetry reports whether the emitter has pending events that may have failed, which a retry would send at once.
+func (e Emitter) AwaitsRetry() bool {
+	return e.Ledger.Pending > 0 && (e.State != EmitterOK || e.Retrying > 0)
+}
+
 // EmitterList has emitters by channel, and then in the order of the spec.
 type EmitterList struct {
 	Emitters []Emitter `json:"emitters"`
@@ -92,6 +97,8 @@ type Attempt struct {
 	Response string `json:"response,omitempty"`
 	Replay   bool   `json:"replay,omitempty"`
 	Node     string `json:"node,omitempty"`
+	// Deferred is set for a replay that has succeeded without sending anything.
+	Deferred *Deferral `json:"deferred,omitempty"`
 	// Events counts the events in the request, and Position is that of the first.
 	Events   int      `json:"events,omitempty"`
 	Position Position `json:"position,omitzero"`
@@ -99,6 +106,22 @@ type Attempt struct {
 	// log has the event.
 	EventID   string `json:"event_id,omitempty"`
 	EventType string `json:"event_type,omitempty"`
+}
+
+// Deferral describes an event that a replay counts as delivered, although it waits in a queue or for its due time.
+type Deferral struct {
+	// Copy is the position of the copy that waits, or for a batch that of its first copy. It is absent if the event waits itself.
+	Copy Position `json:"copy,omitzero"`
+	// DueAt is when the event will be sent. It is absent in a queue, where the event waits for a worker.
+	DueAt time.Time `json:"due_at,omitzero"`
+}
+
+// String returns "queued", or a text such as "scheduled for 2027-01-08T12:41:00Z".
+func (d Deferral) String() string {
+	if d.DueAt.IsZero() {
+		return "queued"
+	}
+	return "scheduled for " + d.DueAt.UTC().Format(time.RFC3339)
 }
 
 // ResponseContent describes the body of a destination's response without quoting it.

@@ -16,9 +16,12 @@ const attemptTimeLayout = "2006-01-02T15:04:05.000Z07:00"
 // attemptResult describes how an attempt ended, for example "delivered, status 200, 512 bytes of text/html".
 func attemptResult(a apitype.Attempt) string {
 	text := a.Result
-	if a.Error != "" {
+	switch {
+	case a.Deferred != nil:
+		text = a.Deferred.String()
+	case a.Error != "":
 		text = failureText(a.Result, a.Status, a.Error)
-	} else if a.Status != 0 {
+	case a.Status != 0:
 		text += fmt.Sprint(", status ", a.Status)
 	}
 

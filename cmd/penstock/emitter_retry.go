@@ -88,8 +88,7 @@ func (a *app) retry(ctx context.Context, c *client.Client, channel, name, reason
 		return r, nil
 	}
 
-	wasHealthy := before.State == apitype.EmitterOK && before.Retrying == 0
-	if r.Keys == 0 && (before.Ledger.Pending == 0 || wasHealthy) {
+	if r.Keys == 0 && !before.AwaitsRetry() {
 		r.Result = retryIdle
 		return r, nil
 	}

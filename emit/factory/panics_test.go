@@ -180,7 +180,7 @@ type buggyPostponer struct{ Postponer }
 func (buggyPostponer) Order(Sender) spec.Order { return spec.OrderNone }
 func (buggyPostponer) Now() int64              { return 0 }
 
-func (buggyPostponer) Postpone(context.Context, string, Sender, *sink.Batch) sink.Result {
+func (buggyPostponer) Postpone(context.Context, string, Sender, *sink.Batch, int64) sink.Result {
 	panic(panicText)
 }
 

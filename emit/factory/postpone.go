@@ -18,8 +18,8 @@ type Postponer interface {
 	Now() int64
 	// JobStarted returns the cluster's time at the start of the sender's unfinished job.
 	JobStarted(Sender) (int64, bool)
-	// Postpone commits the copies.
-	Postpone(ctx context.Context, emitter string, sender Sender, b *sink.Batch) sink.Result
+	// Postpone commits the copies. due is the time of the first event that isn't due.
+	Postpone(ctx context.Context, emitter string, sender Sender, b *sink.Batch, due int64) sink.Result
 }
 
 // postponingSink keeps every kind of replay from sending an event before it is due. A pending batch needs no check,
@@ -92,9 +92,8 @@ func (s *postponingSink) postponeIfNotDue(ctx context.Context, b *sink.Batch) (s
 				Reason: delivery.NothingSent + err.Error(),
 			}, true
 		case due > dueBy:
-			res := s.postponer.Postpone(ctx, s.emitter, s.sender, b)
+			res := s.postponer.Postpone(ctx, s.emitter, s.sender, b, due)
 			res.Unsent = true
-			res.Postponed = res.OK
 			if res.Class == delivery.ClassPermanent {
 				res.Cause = delivery.CausePreparation
 			}

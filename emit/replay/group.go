@@ -240,11 +240,11 @@ func (g *letterGroup) outcomeOf(res emit.Result, at time.Time) (emit.Outcome, em
 		out.Cause = res.Cause
 		out.Reason = emit.OneLine(res.Reason)
 		state = emit.ReplayFailed
-	case res.Postponed, g.cfg.Emitter.Queue != nil:
+	case res.Deferred != nil:
 		// The replay has appended a copy of the event, and the reason says where it is.
 		out.Reason = res.Reason
 	}
-	return out, emit.ReplayStatus{State: state, Detail: out.Reason}
+	return out, emit.ReplayStatus{State: state, Detail: out.Reason, Deferred: res.Deferred}
 }
 
 // MaxReasons limits how many outcomes carry a reason, so that the outcomes of the largest batch fit into one command.

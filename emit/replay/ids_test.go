@@ -15,6 +15,7 @@ import (
 	"penstock/cluster"
 	"penstock/emit"
 	"penstock/emit/sink"
+	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
 	"penstock/internal/spec"
@@ -182,17 +183,15 @@ func TestAReplayThatIsStoppedAtItsClaimSaysWhyAndReleasesOnlyWhatItMayHold(t *te
 }
 
 func TestTheOutcomeOfAReplaySaysWhereTheEventWent(t *testing.T) {
-	// Only a queue reports a place, because its replay appends a copy of the event.
-	for _, want := range []string{"", "copied to 7:0"} {
+	// Only a replay that has left the event waiting reports a place.
+	for want, deferred := range map[string]*emit.Deferral{"": nil, "copied to 7:0": {Copy: event.Position{Index: 7}}} {
 		withBatchOfThreeLetters(t, nil, func(t *testing.T, w *harness, store *faultyLetters, r *Replayer) {
-			w.deliver = alwaysRespond(emit.Result{OK: true, Reason: "copied to 7:0"})
-			if want != "" {
-				r.cfg.Emitter.Queue = new(spec.Queue)
-			}
+			w.deliver = alwaysRespond(emit.Result{OK: true, Deferred: deferred, Reason: "copied to 7:0"})
 
 			all, err := r.Replay(t.Context(), operator, []string{"id1"}, forReal)
 			require.NoError(t, err)
 			require.Equal(t, want, all[0].Detail)
+			require.Equal(t, deferred, all[0].Deferred)
 			require.Equal(t, want, store.outcomes[0].Reason)
 		})
 	}

@@ -12,8 +12,8 @@ import (
 	"penstock/internal/delivery"
 )
 
-// The limits of Recent. A record has 128 bytes, and at most 384 more for its reason and its two bitmaps. So a node
-// holds 8 MiB of attempts that succeeded, and never more than 32 MiB.
+// The limits of Recent. A record has 136 bytes, and at most 384 more for its reason and its two bitmaps. So a node
+// holds 9 MiB of attempts that succeeded, and never more than 33 MiB.
 const (
 	recordsPerBlock  = 8
 	blocksPerNode    = 65_536 / recordsPerBlock
@@ -32,6 +32,7 @@ type Attempt struct {
 	Status   int            `json:"status,omitempty"`
 	Reason   string         `json:"reason,omitempty"`
 	Replay   bool           `json:"replay,omitempty"`
+	Deferred *sink.Deferral `json:"deferred,omitempty"`
 
 	// These are the values of the response's sink.Content.
 	MediaType    string `json:"media_type,omitempty"`
@@ -89,6 +90,7 @@ type record struct {
 	members     bitmap // nil if the attempt had all events from first to last
 	failed      bitmap // nil if its result holds for all members
 	reason      string
+	deferred    *sink.Deferral
 	content     sink.Content
 	events      uint32
 	status      uint16
@@ -119,6 +121,7 @@ func newRecord(b *sink.Batch, result *sink.Result) record {
 		events:   uint32(len(b.Deliveries)),
 		status:   uint16(result.Status),
 		content:  result.Content,
+		deferred: result.Deferred,
 	}
 	for i := range b.Deliveries {
 		r.first = min(r.first, b.Deliveries[i].Seq)
@@ -157,6 +160,7 @@ func (r *record) attempt() Attempt {
 		Status:   int(r.status),
 		Reason:   r.reason,
 		Replay:   r.replay,
+		Deferred: r.deferred,
 
 		MediaType:    r.content.MediaType(),
 		Bytes:        r.content.Bytes,

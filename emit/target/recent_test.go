@@ -66,7 +66,7 @@ func TestRecentGivesEachEventOfABatchItsOwnResult(t *testing.T) {
 // Recent stores the latest attempts of all emitters in a fixed number of blocks. When those run out, busy emitters lose
 // their oldest attempts, and quiet ones lose none.
 func TestRecentIsBoundedAndKeepsAQuietEmittersAttempts(t *testing.T) {
-	require.LessOrEqual(t, unsafe.Sizeof(record{}), uintptr(128))
+	require.LessOrEqual(t, unsafe.Sizeof(record{}), uintptr(136))
 	recent := NewRecent(time.Now)
 	quiet := emitterNumber(100)
 	late := emitterNumber(101)

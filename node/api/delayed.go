@@ -16,6 +16,7 @@ import (
 	"penstock/internal/humanize"
 	"penstock/internal/spec"
 	"penstock/node/audit"
+	"penstock/node/diagnose"
 	"penstock/node/dispatch/pending"
 )
 
@@ -196,7 +197,12 @@ func (a delayedAPI) send(r *http.Request, in body[apitype.ReasonRequest]) (apity
 	if err != nil {
 		return apitype.ActionStatus{}, a.actionProblem(err)
 	}
-	return apitype.ActionStatus{ID: r.PathValue("id"), Status: string(status.State), Detail: status.Detail}, nil
+	return apitype.ActionStatus{
+		ID:       r.PathValue("id"),
+		Status:   string(status.State),
+		Detail:   status.Detail,
+		Deferred: diagnose.DeferralOf(status.Deferred, a.deps.Machine.Calendar()),
+	}, nil
 }
 
 func missingCancelReason() *problem {

@@ -18,6 +18,7 @@ import (
 	"penstock/internal/limit/cores"
 	"penstock/node/access"
 	"penstock/node/audit"
+	"penstock/node/diagnose"
 	"penstock/node/dispatch/deadletter"
 )
 
@@ -138,12 +139,13 @@ func (a deadLetterAPI) resolve(r *http.Request, action audit.Action, ids []strin
 	for _, st := range result.Statuses {
 		batch := result.Batches[st.ID]
 		status := apitype.ActionStatus{
-			ID:     st.ID,
-			Status: string(st.State),
-			Detail: st.Detail,
-			Events: batch.Events,
-			Batch:  batch.FirstID,
-			Lanes:  result.Lanes[st.ID],
+			ID:       st.ID,
+			Status:   string(st.State),
+			Detail:   st.Detail,
+			Deferred: diagnose.DeferralOf(st.Deferred, a.deps.Machine.Calendar()),
+			Events:   batch.Events,
+			Batch:    batch.FirstID,
+			Lanes:    result.Lanes[st.ID],
 		}
 		if batch.Events > 0 && status.Detail == "" {
 			status.Detail = "a batch of " + humanize.Count(batch.Events, "event")

@@ -9,9 +9,11 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/cluster/peer"
+	"penstock/emit"
 	"penstock/emit/target"
 	"penstock/event"
 	"penstock/fsm"
+	"penstock/internal/calendar"
 	"penstock/internal/delivery"
 )
 
@@ -57,7 +59,7 @@ func (s *Service) attempts(ctx context.Context, queries []attemptQuery) [][]apit
 		}
 		for i := range min(len(response), len(all)) {
 			for _, a := range slices.Backward(response[i]) {
-				all[i] = append(all[i], attemptOf(a, node))
+				all[i] = append(all[i], attemptOf(a, node, cal))
 			}
 		}
 	}
@@ -75,7 +77,7 @@ func (s *Service) attempts(ctx context.Context, queries []attemptQuery) [][]apit
 }
 
 // attemptOf describes an attempt, and leaves At in the cluster's time.
-func attemptOf(a target.Attempt, node string) apitype.Attempt {
+func attemptOf(a target.Attempt, node string, cal calendar.Calendar) apitype.Attempt {
 	out := apitype.Attempt{
 		At:       a.At,
 		Took:     apitype.Duration(a.Took.Round(100 * time.Microsecond)),
@@ -83,6 +85,7 @@ func attemptOf(a target.Attempt, node string) apitype.Attempt {
 		Position: apitype.Position(a.Position),
 		Events:   a.Events,
 		Replay:   a.Replay,
+		Deferred: DeferralOf(a.Deferred, cal),
 		Result:   apitype.AttemptDelivered,
 		Status:   a.Status,
 		Error:    a.Reason,
@@ -92,6 +95,19 @@ func attemptOf(a target.Attempt, node string) apitype.Attempt {
 	}
 	if a.Class != delivery.ClassNone {
 		out.Result = a.Class.String()
+	}
+	return out
+}
+
+// DeferralOf converts a deferral for the API. It returns nil for nil.
+func DeferralOf(d *emit.Deferral, cal calendar.Calendar) *apitype.Deferral {
+	if d == nil {
+		return nil
+	}
+
+	out := &apitype.Deferral{Copy: apitype.Position(d.Copy)}
+	if d.Due != 0 {
+		out.DueAt = cal.CurrentTime(d.Due)
 	}
 	return out
 }
@@ -161,11 +177,7 @@ func (s *Service) AddAttempts(ctx context.Context, events ...apitype.ExplainedEv
 
 	for i, list := range s.attempts(ctx, queries) {
 		asked[i].RecentAttempts = mergeAttempts(list, asked[i].RecentAttempts)
-		if closedUndelivered(asked[i].State) && deliveredByReplay(list) {
-			outcome := "delivered it"
-			if em, ok := s.deps.Machine.Emitter(queries[i].Ref); ok && em.Spec.Delays() {
-				outcome = "passed it on (as a delayed copy, if it was not due)"
-			}
+		if outcome := replayOutcome(list); closedUndelivered(asked[i].State) && outcome != "" {
 			asked[i].Next = "nothing: a replay " + outcome + ", although the ledger still counts it as " + asked[i].State
 		}
 	}

@@ -35,5 +35,21 @@ func (s *Service) MarkReplayed(ctx context.Context, channelIndex uint64, events 
 func closedUndelivered(state string) bool { return state == "filtered" || state == "discarded" }
 
 func deliveredByReplay(attempts []apitype.Attempt) bool {
-	return slices.ContainsFunc(attempts, func(a apitype.Attempt) bool { return a.Replay && a.Result == apitype.AttemptDelivered })
+	return slices.ContainsFunc(attempts, func(a apitype.Attempt) bool {
+		return a.Replay && a.Result == apitype.AttemptDelivered && a.Deferred == nil
+	})
+}
+
+// replayOutcome says what the replays among the attempts have achieved, as in "delivered it". It returns "" if none has succeeded.
+func replayOutcome(attempts []apitype.Attempt) string {
+	if deliveredByReplay(attempts) {
+		return "delivered it"
+	}
+
+	for _, a := range slices.Backward(attempts) {
+		if a.Deferred != nil {
+			return "made a copy that was " + a.Deferred.String()
+		}
+	}
+	return ""
 }

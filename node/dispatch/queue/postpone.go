@@ -37,7 +37,7 @@ func (p Postponer) Order(sender factory.Sender) spec.Order {
 }
 
 // Postpone implements factory.Postponer. An event that is still pending at the emitter needs no copy.
-func (p Postponer) Postpone(ctx context.Context, emitter string, sender factory.Sender, b *emit.Batch) emit.Result {
+func (p Postponer) Postpone(ctx context.Context, emitter string, sender factory.Sender, b *emit.Batch, due int64) emit.Result {
 	machine := p.Service.deps.Machine
 	to, _ := machine.EmitterNamed(sender.ChannelIndex, emitter)
 	if p.copyMayApplyTwice(to, sender, b) {
@@ -62,9 +62,13 @@ func (p Postponer) Postpone(ctx context.Context, emitter string, sender factory.
 	case err != nil:
 		return p.Service.failedCopy(at, fmt.Errorf("it is not due, and the channel takes no copy: %w", err))
 	case len(copies) == 0:
-		return emit.Result{OK: true, Reason: "it is still delayed, and is sent when it is due"}
+		return emit.Result{OK: true, Deferred: &emit.Deferral{Due: due}, Reason: "it is still delayed, and is sent when it is due"}
 	default:
-		return emit.Result{OK: true, Reason: "it is not due, so its copy at " + at.String() + " waits for its time"}
+		return emit.Result{
+			OK:       true,
+			Deferred: &emit.Deferral{Copy: at, Due: due},
+			Reason:   "it is not due, so its copy at " + at.String() + " waits for its time",
+		}
 	}
 }
 

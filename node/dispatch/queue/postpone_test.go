@@ -43,7 +43,7 @@ func TestPostponingMakesNoCopyThatTheDestinationCouldApplyTwice(t *testing.T) {
 			require.Equal(t, command.OK, c.bed.Report(e, dead))
 
 			replay := &emit.Batch{Job: want.job, Deliveries: []emit.Delivery{{Seq: 1, Event: testbed.Event("a"), Position: at}}}
-			result := Postponer{Service: c.Service}.Postpone(t.Context(), "e", factory.Sender{EmitterRef: e.EmitterRef}, replay)
+			result := Postponer{Service: c.Service}.Postpone(t.Context(), "e", factory.Sender{EmitterRef: e.EmitterRef}, replay, 1)
 			require.Len(t, c.requests, want.copies)
 			require.Equal(t, want.copies > 0, result.OK, result.Reason)
 		})
