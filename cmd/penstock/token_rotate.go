@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"penstock/internal/moment"
 	"penstock/node/access"
 )
 
@@ -22,12 +23,12 @@ func expiryOf(flag string, now time.Time) (string, error) {
 		return "", nil
 	}
 
-	m, err := parseMoment(flag)
+	m, err := moment.Parse(flag)
 	if err != nil {
 		return "", usageError{fmt.Errorf("--expires: got %q, %w", flag, err)}
 	}
 
-	at := m.after(now)
+	at := m.After(now)
 	if !at.After(now) {
 		return "", usageError{fmt.Errorf("--expires %s: want a time in the future", flag)}
 	}
