@@ -124,6 +124,7 @@ func readClosed(s *state, id rowID, r *wire.Reader) {
 type LetterLookup struct {
 	Open   bool
 	Letter FailedDelivery // if Open
+	InJob  bool           // if Open: a job has yet to pass it, which keeps other replays away
 	Closed bool
 	Result delivery.Kind // if Closed: Replayed, Discarded or Filtered
 	At     int64         // if Closed: the stamp
@@ -146,7 +147,8 @@ func (m *Machine) FindLetter(id string) LetterLookup {
 
 	if ref, ok := m.mu.open[key]; ok {
 		l, ok := m.mu.deadLetterOf(ref.e, ref.seq)
-		return LetterLookup{Open: ok, Letter: l}
+		job := m.mu.jobOverLetters(ref.e.ref(), func(j *Job) bool { return j.hasAhead(ref.seq) })
+		return LetterLookup{Open: ok, Letter: l, InJob: job != nil}
 	}
 
 	if l := m.mu.closedLetters.byID[key]; l != nil {

@@ -132,7 +132,7 @@ func (s *state) claimLetter(e *emitter, seq uint64, c *command.ReplayClaim) deli
 		}
 		return delivery.LetterInProgress
 	}
-	if s.jobOverLetters(e.ref(), func(j *Job) bool { return c.Scheduled || (j.Next <= seq && seq <= j.Last) }) != nil {
+	if s.jobOverLetters(e.ref(), func(j *Job) bool { return c.Scheduled || j.hasAhead(seq) }) != nil {
 		return delivery.LetterInProgress
 	}
 

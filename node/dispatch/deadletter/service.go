@@ -178,6 +178,13 @@ func (s *Service) replay(ctx context.Context, ids []string, groups map[ownedBy][
 	}
 	wg.Wait()
 
+	// A real replay learns of a job from its claim, but a dry run makes none.
+	for id, st := range statuses {
+		if st.State == emit.ReplayWould && s.deps.Machine.FindLetter(id).InJob {
+			statuses[id] = emit.ReplayStatus{ID: id, State: emit.ReplayInProgress}
+		}
+	}
+
 	if err := res.fill(ids, statuses); err != nil {
 		return res, fmt.Errorf("replay: %w", err)
 	}
