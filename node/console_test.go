@@ -258,17 +258,21 @@ func (s *site) crawl() (pages map[string]page, posts map[string]bool) {
 			posts[html.UnescapeString(m[1])] = true
 		}
 	}
+	delete(posts, "login")
 	delete(posts, "logout")
 	return pages, posts
 }
 
-func startingWith(t *testing.T, prefix string, addresses map[string]bool) string {
+// formFor returns the address of an action in a channel.
+func formFor(t *testing.T, action, channel string, addresses map[string]bool) string {
 	for address := range addresses {
-		if strings.HasPrefix(address, prefix) {
+		parsed, err := url.Parse(address)
+		require.NoError(t, err)
+		if parsed.Path == action && parsed.Query().Get("channel") == channel {
 			return address
 		}
 	}
-	require.FailNow(t, "no form posts to "+prefix)
+	require.FailNow(t, "no form posts to "+action)
 	return ""
 }
 
@@ -278,7 +282,7 @@ func TestEveryPageShowsHostileTextAsTextBehindAProxy(t *testing.T) {
 		s.logIn("root")
 
 		_, posts := s.crawl()
-		require.Contains(t, s.visit(startingWith(t, "replay?", posts), url.Values{"reason": {hostileText}}).html, "The replay has started")
+		require.Contains(t, s.visit(formFor(t, "replay", "dead", posts), url.Values{"reason": {hostileText}}).html, "The replay has started")
 		time.Sleep(5 * time.Second)
 
 		pages, _ := s.crawl()
@@ -307,7 +311,8 @@ func TestAViewerSeesNoPayloadAndCanDoNothing(t *testing.T) {
 		pages, offered := s.crawl()
 		require.Empty(t, offered)
 		require.Contains(t, pages["dead-letters"].html, "Requires the operator:")
-		require.Equal(t, 403, pages["audit"].StatusCode)
+		require.Equal(t, 403, s.visit("audit", nil).StatusCode)
+		require.NotContains(t, pages, "audit", "no page links to it")
 		for address, p := range pages {
 			require.NotContains(t, p.html, "SECRET", address)
 		}
@@ -331,7 +336,7 @@ func TestAnActionOnAGroupTouchesOnlyWhatWasCounted(t *testing.T) {
 		s, api := startTroubledSite(t)
 		s.logIn("root")
 		_, posts := s.crawl()
-		discard := startingWith(t, "discard?channel=dead&count=1&", posts)
+		discard := formFor(t, "discard", "dead", posts)
 		reason := url.Values{"reason": {"test"}}
 
 		// A second event of the same type fails in the same way, and so joins the group after it was counted.
@@ -349,11 +354,11 @@ func TestAnActionOnAGroupTouchesOnlyWhatWasCounted(t *testing.T) {
 		require.Contains(t, s.visit("dead-letters?channel=dead", nil).html, "1 dead letter, 1 cause")
 
 		// The form works for a parked event too.
-		require.Contains(t, s.visit(startingWith(t, "discard?channel=parked&count=1&", posts), reason).html, "Discarded 1 event")
+		require.Contains(t, s.visit(formFor(t, "discard", "parked", posts), reason).html, "Discarded 1 event")
 		require.Contains(t, s.visit("dead-letters?channel=parked", nil).html, "No dead letters match")
 
 		// A link that has outlived its channel doesn't claim that all is well.
-		require.Contains(t, s.visit("dead-letters?channel=deleted", nil).html, "It may have been removed")
+		require.Contains(t, s.visit("dead-letters?channel=deleted", nil).html, "This filter can’t be used")
 	})
 }
 
@@ -434,14 +439,15 @@ func TestTheEventsPageDiscardsAPendingEventDuringAPause(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s, api := startTroubledSite(t)
 		s.logIn("root")
+		require.NoError(t, api.PauseEmitter(t.Context(), "parked", "out", ""))
 		_, posts := s.crawl()
-		discard := startingWith(t, "drop?back=event%3Fchannel%3Dparked", posts)
+		discard := formFor(t, "drop", "parked", posts)
 		reason := url.Values{"reason": {"test"}}
-		require.Equal(t, http.StatusConflict, s.visit(discard, reason).StatusCode)
 
-		address, err := url.Parse(discard)
-		require.NoError(t, err)
-		require.NoError(t, api.PauseEmitter(t.Context(), "parked", address.Query().Get("emitter"), ""))
+		// The form has outlived the pause.
+		require.NoError(t, api.ResumeEmitter(t.Context(), "parked", "out", ""))
+		require.Equal(t, http.StatusConflict, s.visit(discard, reason).StatusCode)
+		require.NoError(t, api.PauseEmitter(t.Context(), "parked", "out", ""))
 
 		withoutPosition := regexp.MustCompile(`&position=[^&]*`).ReplaceAllString(discard, "&position=0")
 		require.Equal(t, http.StatusBadRequest, s.visit(withoutPosition, reason).StatusCode)
@@ -477,14 +483,16 @@ func TestTheConsoleSendsInvalidEventsOnlyWhenAskedTo(t *testing.T) {
 			forms[address.Path+address.Query().Get("force")] = address.String()
 		}
 
+		require.NotContains(t, forms, "try")
+		require.NotContains(t, forms, "replay")
+		require.Contains(t, forms, "replay1")
+
 		poisonAfter := func(form string) uint64 {
-			require.Contains(t, forms, form)
-			s.visit(forms[form], url.Values{})
+			s.visit(form, url.Values{})
 			time.Sleep(10 * time.Second)
 			return m.ledger("c")[1].Poison
 		}
-		require.EqualValues(t, 1, poisonAfter("try"))
-		require.EqualValues(t, 1, poisonAfter("replay"))
-		require.Zero(t, poisonAfter("replay1"))
+		require.EqualValues(t, 1, poisonAfter(strings.Replace(forms["replay1"], "&force=1", "", 1)))
+		require.Zero(t, poisonAfter(forms["replay1"]))
 	})
 }

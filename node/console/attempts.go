@@ -1,16 +1,13 @@
 package console
 
 import (
-	"cmp"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 	"time"
 
 	"penstock/client/apitype"
 	"penstock/internal/humanize"
-	"penstock/internal/loop"
 )
 
 // attemptRow is one attempt in a table.
@@ -38,7 +35,12 @@ func (a attemptRow) showsStatus() bool {
 
 // Label is the status of the response, or else the result.
 func (a attemptRow) Label() string {
-	if a.showsStatus() {
+	switch {
+	case a.Deferred != nil && a.Deferred.DueAt.IsZero():
+		return "Queued"
+	case a.Deferred != nil:
+		return "Scheduled"
+	case a.showsStatus():
 		return fmt.Sprint(a.Status)
 	}
 	return capital(a.Result)
@@ -54,6 +56,10 @@ func (a attemptRow) Reason() string {
 
 // Tone returns the CSS class of the result.
 func (a attemptRow) Tone() string {
+	if a.Deferred != nil {
+		return "pending"
+	}
+
 	switch a.Result {
 	case apitype.AttemptDelivered, "poison":
 		return tone(a.Result)
@@ -66,12 +72,20 @@ func (a attemptRow) Tone() string {
 // Duration formats how long the attempt took.
 func (a attemptRow) Duration() string { return brief(time.Duration(a.Took).Seconds()) }
 
-// step describes the attempt for the timeline of an event.
-func (a attemptRow) step() step {
+// step describes the attempt for the timeline of an event in the channel.
+func (a attemptRow) step(channel string) step {
 	s := step{at: a.At, Tone: a.Tone(), Title: "Attempt", Quoted: a.Response}
 	if a.Result == apitype.AttemptLease {
 		received, end, _ := strings.Cut(a.Error, "; ")
 		s.Title, s.Text = capital(received), humanize.Sentence(capital(end))
+		return s
+	}
+
+	if d := a.Deferred; d != nil {
+		s.Title, s.Link = "Replay put it into the queue", copyLink(channel, *d)
+		if !d.DueAt.IsZero() {
+			s.Title = "Replay scheduled it for " + dueTime(*d)
+		}
 		return s
 	}
 
@@ -102,75 +116,4 @@ func (a attemptRow) step() step {
 		s.Text = strings.TrimSpace(s.Text)
 	}
 	return s
-}
-
-// resendAction returns the button that starts a replay job to send a delivered event to one emitter again.
-func (v *visit) resendAction(channel, emitter string, at apitype.Position) action {
-	return action{
-		Label:   "Send again…",
-		Confirm: "Send it to " + emitter,
-		Denied:  v.Needs("operator", channel),
-		Help: "Sends this event to " + emitter + " with its original id, even if it was cancelled or discarded. " +
-			"The destination will process it, unless it deduplicates by that id and has seen it.",
-		URL:     link("resend", "channel", channel, "emitter", emitter, "position", at.String(), "back", eventPage(channel, at)),
-		Command: command("replay", channel+"/"+emitter, "--id", at.String(), "--wait"),
-	}
-}
-
-// resendWaitTimeout is how long a click waits for the result of its job.
-const resendWaitTimeout = 3 * time.Second
-
-func (v *visit) resend() error {
-	channel, emitter := v.Param("channel"), v.Param("emitter")
-	at, err := apitype.ParsePosition(v.Param("position"))
-	if err != nil {
-		return rejection(http.StatusBadRequest, err.Error())
-	}
-
-	job, err := v.api.StartJob(v.ctx, apitype.JobRequest{
-		Kind:     apitype.JobDelivered,
-		Selector: apitype.Selector{Channel: channel, Emitter: emitter},
-		Position: at,
-		Reason:   v.field("reason"),
-	})
-	if err != nil {
-		return err
-	}
-
-	// Only the response to the start has the warnings.
-	var warnings []string
-	for _, warning := range job.Warnings {
-		warnings = append(warnings, capital(humanize.Sentence(warning)))
-	}
-
-	// Wait briefly for the result. A failed poll can be ignored, because the job continues regardless.
-	deadline := time.Now().Add(resendWaitTimeout)
-	for job.State == "running" && time.Now().Before(deadline) {
-		if !loop.Sleep(v.ctx, 100*time.Millisecond) {
-			break
-		}
-		if latest, err := v.api.Job(v.ctx, job.ID); err == nil {
-			job = latest
-		}
-	}
-
-	n := notice{Command: v.resendAction(channel, emitter, at).Command}
-	switch {
-	case job.Delivered > 0:
-		n.Title = emitter + " has accepted the event"
-		n.Text = strings.Join(warnings, " ")
-	case job.Failed > 0:
-		// The job may have failed the event without an attempt, which only the reason tells.
-		n.Title, n.Tone = "The event could not be delivered to "+emitter, "dead"
-		if len(job.Failures) > 0 {
-			n.Text = capital(job.Failures[0].Reason)
-		}
-	case job.Pending > 0 && job.EndedAt == "":
-		n.Title, n.Tone = "The event is on its way to "+emitter, "pending"
-		n.Text = strings.Join(append(warnings, "You can follow or cancel the replay on the Jobs page."), " ")
-	default:
-		n.Title, n.Tone = "The event was not sent", "warn"
-		n.Text = cmp.Or(job.Detail, "The emitter no longer selects it, or the log no longer has it.")
-	}
-	return v.done(eventPage(channel, at), n)
 }

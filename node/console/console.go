@@ -9,7 +9,7 @@
 // cookie relative, so the console works behind a proxy with any path prefix. A GET changes nothing.
 //
 // Payloads, ids, types and responses are untrusted. html/template escapes markup, and render makes every hidden character
-// in the finished page visible, so that no template can forget to.
+// in the finished page's text visible, so that no template can forget to (hidden.go).
 package console
 
 import (
@@ -115,6 +115,7 @@ var publicRoutes = map[string]handler{
 	"GET callback":    (*visit).endSSO,
 	"GET console.css": (*visit).staticFile,
 	"GET console.js":  (*visit).staticFile,
+	"GET forms.js":    (*visit).staticFile,
 	"GET icon.svg":    (*visit).staticFile,
 }
 
@@ -126,7 +127,7 @@ var routes = map[string]handler{
 	"GET event":   (*visit).event,
 	"POST send":   (*visit).send,
 	"POST resend": (*visit).resend,
-	"POST drop":   (*visit).discardPending,
+	"POST drop":   (*visit).discardEvent,
 
 	"GET channels": (*visit).channels,
 	"GET channel":  (*visit).channel,
@@ -144,6 +145,9 @@ var routes = map[string]handler{
 	"POST replay":      (*visit).replay,
 	"POST discard":     (*visit).discard,
 	"POST export":      (*visit).export,
+
+	"GET range":  (*visit).previewRange,
+	"POST range": (*visit).replayRange,
 
 	"GET jobs": (*visit).jobs,
 	"GET job":  (*visit).job,

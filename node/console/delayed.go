@@ -1,10 +1,9 @@
 package console
 
 import (
-	"strings"
-
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/internal/spec"
 )
 
 // shownDelayed is the number of delayed events on an emitter's page.
@@ -16,43 +15,51 @@ type delayedRow struct {
 	Actions []action
 }
 
-// nextDelayed returns the emitter's next delayed events. It returns none if the owner does not respond, because the page is
-// still useful without them.
-func (v *visit) nextDelayed(e apitype.Emitter) (rows []delayedRow) {
-	if e.Delayed == 0 {
+// nextDelayed returns the emitter's next delayed events.
+func (v *visit) nextDelayed(state channelState, e apitype.Emitter) (rows []delayedRow) {
+	if e.Delayed == 0 || e.Ledger.Stopped() {
 		return nil
 	}
 
-	next, _ := v.api.Delayed(v.ctx, e.Channel, client.DelayedFilter{Emitter: e.Name, Limit: shownDelayed})
+	next, err := v.api.Delayed(v.ctx, e.Channel, client.DelayedFilter{Emitter: e.Name, Limit: shownDelayed})
+	if !v.loaded("The delayed events", err) {
+		return nil
+	}
+
 	for _, d := range next {
-		rows = append(rows, delayedRow{d, v.delayedActions(e.Channel, d.ID)})
+		rows = append(rows, delayedRow{d, v.delayedActions(state, e.Channel, e.Name, d.ID)})
 	}
 	return rows
 }
 
 // delayedActions returns buttons that lead back to this page.
-func (v *visit) delayedActions(channel, id string) []action {
-	denied := v.Needs("operator", channel)
-	return []action{
-		{
-			Label:   "Send now…",
-			URL:     link("delayed", "id", id, "do", "send", "back", v.returnAddress()),
-			Denied:  denied,
-			Command: command("delayed", "send", "--id", id),
-			Confirm: "Send it now",
-			Help:    "Sends this event now, together with any other events in its batch. They can't be cancelled afterwards.",
-		},
-		{
-			Label:   "Cancel…",
-			URL:     link("delayed", "id", id, "do", "cancel", "back", v.returnAddress()),
-			Denied:  denied,
-			Command: command("delayed", "cancel", "--id", id) + " --reason REASON",
-			Class:   "dead",
-			Confirm: "Cancel this event",
-			Reason:  true,
-			Help:    "Discards the event for this emitter. Other emitters still get it.",
-		},
+func (v *visit) delayedActions(state channelState, channel, emitter, id string) []action {
+	send := v.operatorAction(channel, action{
+		Label:   "Send now…",
+		URL:     link("delayed", "channel", channel, "id", id, "do", "send", "back", v.returnAddress()),
+		Command: command("delayed", "send", "--id", id),
+		Confirm: "Send it now",
+		Help:    "Sends this event now. It can’t be cancelled afterwards.",
+	})
+	if emitterIn(state.spec, emitter).Batch.Events != 1 {
+		send.Help = "Sends this event now, together with any other events in its batch. They can’t be cancelled afterwards."
 	}
+
+	if order := state.spec.Order; order != "" && order != spec.OrderNone {
+		send.deny("It would overtake earlier events of this ordered channel.")
+	}
+	send.deny(whyStopped(state.row(emitter)))
+
+	cancel := v.operatorAction(channel, action{
+		Label:   "Cancel…",
+		URL:     link("delayed", "channel", channel, "id", id, "do", "cancel", "back", v.returnAddress()),
+		Command: command("delayed", "cancel", "--id", id) + " --reason REASON",
+		Class:   "dead",
+		Confirm: "Cancel this event",
+		Reason:  true,
+		Help:    "Discards the event for this emitter. Other emitters still get it.",
+	})
+	return []action{send, cancel}
 }
 
 // endDelay sends a delayed event early, or cancels it.
@@ -75,21 +82,9 @@ func (v *visit) endDelay() error {
 		return err
 	}
 
-	n := notice{Quoted: result.Detail}
-	switch result.Status {
-	case "delivered":
-		n.Title = "The event was sent early"
-		n.Text = "Any other events in its batch were sent with it."
-	case "not_sent":
-		n.Title, n.Tone = "The event was not sent", "warn"
-	case apitype.Cancelled:
-		n.Title = "The event was cancelled"
-	case apitype.TooLate:
-		n.Title, n.Tone = "It is too late to cancel the event", "warn"
-	case apitype.NotPending, "resolved":
-		n.Title, n.Tone = "The event is no longer pending", "warn"
-	default:
-		n.Title, n.Tone = "The result: "+strings.ReplaceAll(result.Status, "_", " "), "warn"
+	n := outcomeOf(v.Param("channel"), result)
+	if result.Status == "delivered" {
+		n.Text = sentences(n.Text, "Any other events in its batch went with it.")
 	}
 	return v.done("emitters", n)
 }

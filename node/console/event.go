@@ -37,17 +37,26 @@ type eventView struct {
 // story describes what has happened to the event at one emitter.
 type story struct {
 	apitype.Delivery
-	EmitterURL   string
-	Steps        []step
-	Replay       *action
-	Discard      *action
-	WhileDelayed []action
+	EmitterURL string
+	Steps      []step
+	Actions    []action
 }
 
 // storyGroup holds uneventful stories with the same state, which take one line until the reader opens them.
 type storyGroup struct {
 	State   string
 	Stories []story
+}
+
+// Badge is the state of the delivery. A dead letter counts as delivered once a replay has made a copy, which may still be waiting.
+func (s story) Badge() string {
+	switch {
+	case s.Parked:
+		return "parked"
+	case s.State == "delivered" && s.DeadLetteredAt != "" && s.LastAttempt().Deferred != nil:
+		return "copied"
+	}
+	return s.State
 }
 
 // Outcome says how a finished delivery has ended.
@@ -87,18 +96,20 @@ func (v *visit) event() error {
 	}
 	v.addOutputs(&view)
 
+	state := v.stateOf(e.Channel)
 	full, folded := humanize.FoldDeliveries(firstRows(e.Deliveries))
 	for _, d := range full {
-		if d.State == "pending" || d.DeadLetterID != "" {
+		_, awaitsJob := jobUsing(state.jobs, d.Emitter)
+		if d.State == "pending" || d.DeadLetterID != "" || awaitsJob {
 			v.Live.Every = slowRefresh
 		}
-		view.Stories = append(view.Stories, v.story(e, d))
+		view.Stories = append(view.Stories, v.story(state, e, d))
 	}
 
 	for _, group := range folded {
 		stories := storyGroup{State: group.State}
 		for _, d := range group.Deliveries {
-			stories.Stories = append(stories.Stories, v.story(e, d))
+			stories.Stories = append(stories.Stories, v.story(state, e, d))
 		}
 		view.Folded = append(view.Folded, stories)
 	}
@@ -109,77 +120,29 @@ func (v *visit) event() error {
 }
 
 // story adds the timeline and the buttons to a delivery.
-func (v *visit) story(e apitype.Event, d apitype.Delivery) story {
+func (v *visit) story(state channelState, e apitype.Event, d apitype.Delivery) story {
 	s := story{Delivery: d, EmitterURL: emitterPage(e.Channel, d.Emitter), Steps: v.timeline(e.ExplainedEvent, d)}
+
 	if d.DeadLetterID != "" {
-		s.Replay = new(v.tryAction("Replay to "+d.Emitter, e.Channel, d.DeadLetterID, v.returnAddress()))
-		if n, known := v.batchSize(*s.Replay, d.DeadLetterID); n > 1 {
-			s.Replay.Label = "Replay a batch of " + humanize.Count(n, "event")
-		} else if !known {
-			s.Replay.Label += ", with any others of its batch"
+		replay, events := v.tryAction(state, e.Channel, d.Emitter, d.DeadLetterID, v.returnAddress())
+		replay.Label = "Replay to " + d.Emitter
+		if events > 1 {
+			replay.Label = "Replay a batch of " + humanize.Count(events, "event")
+		} else if events == unknownEvents {
+			replay.Label += ", with any others of its batch"
 		}
-	} else if e.Readable && slices.Contains([]string{"delivered", "discarded", "resolved"}, d.State) {
-		s.Replay = new(v.resendAction(e.Channel, d.Emitter, e.Position))
+		s.Actions = append(s.Actions, replay)
 	}
-	if d.DelayedID != "" {
-		s.WhileDelayed = v.delayedActions(e.Channel, d.DelayedID)
-	} else if d.State == "pending" {
-		s.Discard = new(v.discardPendingAction(e, d.Emitter))
+
+	switch {
+	case d.DelayedID != "":
+		s.Actions = append(s.Actions, v.delayedActions(state, e.Channel, d.Emitter, d.DelayedID)...)
+	case d.DeadLetterID != "" || d.State == "pending":
+		s.Actions = append(s.Actions, v.discardActions(state, e, d)...)
+	case e.Readable && slices.Contains([]string{"delivered", "discarded", "resolved"}, d.State):
+		s.Actions = append(s.Actions, v.resendAction(state, e.Channel, d.Emitter, e.Position))
 	}
 	return s
-}
-
-func (v *visit) discardPendingAction(e apitype.Event, emitter string) action {
-	return action{
-		Label:   "Discard…",
-		URL:     link("drop", "channel", e.Channel, "emitter", emitter, "position", e.Position.String(), "back", v.returnAddress()),
-		Denied:  v.Needs("operator", e.Channel),
-		Command: command("dlq", "discard", e.Channel+"/"+emitter, "--id", e.Position.String()) + " --reason REASON",
-		Class:   "dead",
-		Confirm: "Discard this event",
-		Reason:  true,
-		Help: "Discards only this event, and only for " + emitter + ", which must be paused. " +
-			"Later events with the same key are still sent once you resume it.",
-	}
-}
-
-// discardPending discards one pending event of a paused emitter.
-func (v *visit) discardPending() error {
-	position, err := apitype.ParsePosition(v.Param("position"))
-
-	// Without a position, the purge would take everything.
-	if err != nil || position.IsZero() {
-		return rejection(http.StatusBadRequest, "position: want that of an event")
-	}
-
-	var total apitype.Purged
-	request := apitype.PurgeRequest{PendingSelector: apitype.PendingSelector{Position: position}, Reason: v.field("reason")}
-	for more := true; more; more = request.Cursor != "" {
-		step, err := v.api.Purge(v.ctx, v.Param("channel"), v.Param("emitter"), request)
-		if err != nil {
-			return err
-		}
-
-		total.Discarded += step.Discarded
-		total.Kept += step.Kept
-		total.Warnings = append(total.Warnings, step.Warnings...)
-		request.Cursor = step.Next
-	}
-
-	n := notice{Title: "The event was discarded"}
-	switch {
-	case total.Kept > 0:
-		n = notice{Title: "The event was kept", Text: "Its batch may have been sent, and can lose events only once it is parked. "}
-	case total.Discarded == 0:
-		n = notice{Title: "The event is no longer pending", Tone: "warn"}
-	}
-	for _, warning := range slices.Compact(total.Warnings) {
-		n.Text += capital(humanize.Sentence(warning)) + " "
-	}
-	if n.Text != "" {
-		n.Tone = "warn"
-	}
-	return v.done(eventPage(v.Param("channel"), position), n)
 }
 
 // addOutputs evaluates the transforms only on request, because the page may reload itself.
@@ -204,7 +167,7 @@ func (v *visit) timeline(e apitype.ExplainedEvent, d apitype.Delivery) []step {
 	for _, a := range d.RecentAttempts {
 		// If only the log knows of the success, finalStep describes it better.
 		if a.Node != "" || a.Result != apitype.AttemptDelivered {
-			steps = append(steps, attemptRow{a}.step())
+			steps = append(steps, attemptRow{a}.step(e.Channel))
 		}
 	}
 

@@ -1,7 +1,6 @@
 package console
 
 import (
-	"fmt"
 	"html/template"
 	"strings"
 	"time"
@@ -22,6 +21,7 @@ var functions = template.FuncMap{
 	"bytes":     humanize.Bytes,
 	"seconds":   humanize.Seconds,
 	"sentence":  humanize.Sentence,
+	"sentences": sentences,
 	"capital":   capital,
 	"shorten":   shorten,
 	"join":      strings.Join,
@@ -55,26 +55,6 @@ func tone(state string) string {
 		return "warn"
 	}
 	return "soft"
-}
-
-// visible replaces each hidden character with an escape such as \u202e, which has the same meaning in a quoted YAML string.
-func visible(text string) string {
-	if !strings.ContainsFunc(text, humanize.Hidden) {
-		return text
-	}
-
-	var out strings.Builder
-	for _, r := range text {
-		switch {
-		case !humanize.Hidden(r):
-			out.WriteRune(r)
-		case r > 0xffff:
-			fmt.Fprintf(&out, `\U%08x`, r)
-		default:
-			fmt.Fprintf(&out, `\u%04x`, r)
-		}
-	}
-	return out.String()
 }
 
 // command returns a line for a shell. It leaves out a flag whose value is empty, together with that value.

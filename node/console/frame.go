@@ -28,16 +28,19 @@ func (v *visit) Nav() []navItem {
 	letters := item("Dead letters", "M2 9l2-6h8l2 6v4H2zM2 9h4l1 2h2l1-2h4", "dead-letters")
 	letters.Count = v.Status.Totals.Dead + v.Status.Totals.Poison + v.Status.Totals.Parked
 
-	return []navItem{
+	items := []navItem{
 		item("Overview", "M2 9h3l2-6 3 10 2-4h2", ""),
 		item("Events", "M3 4h10M3 8h10M3 12h6", "events", "event", "find"),
 		item("Channels", "M2 5c3-2 4 2 6 0s4 1 6 0M2 11c3-2 4 2 6 0s4 1 6 0", "channels", "channel", "source"),
 		item("Emitters", "M2 8h8M7 5l3 3-3 3M13 3v10", "emitters", "emitter"),
 		letters,
-		item("Jobs", "M13 8a5 5 0 1 1-1.6-3.7M13 2v3h-3", "jobs", "job"),
+		item("Jobs", "M13 8a5 5 0 1 1-1.6-3.7M13 2v3h-3", "jobs", "job", "range"),
 		item("Cluster", "M6 2h4v4H6zM2 10h4v4H2zM10 10h4v4h-4zM7 6l-3 4M9 6l3 4M6 12h4", "cluster"),
-		item("Audit", "M4 2h8v12H4zM6 6h4M6 9h4", "audit"),
 	}
+	if v.MayAudit() {
+		items = append(items, item("Audit", "M4 2h8v12H4zM6 6h4M6 9h4", "audit"))
+	}
+	return items
 }
 
 // link returns the relative address of a page. It takes pairs of a name and a value, and leaves out empty values.
@@ -75,32 +78,4 @@ func (v *visit) timeRange() string {
 		v.Ranges = append(v.Ranges, choice{last, v.With("last", last), last == chosen})
 	}
 	return chosen
-}
-
-// action is a button that posts a form.
-type action struct {
-	Label, URL string
-	Class      string // of the button
-	Help       string // what it does
-	Command    string // the equivalent shell command
-	Denied     string // why the caller may not use it
-
-	// If Confirm is set, the button first opens a form that shows Help and has a submit button with this label.
-	Confirm string
-	Reason  bool   // that form asks for a reason
-	Move    bool   // that form asks for the destination and the rate of a move task
-	Force   string // that form has a checkbox with this label
-}
-
-// Needs returns why the caller may not do something, or "". The API still decides each request.
-func (v *visit) Needs(role, channel string) string {
-	switch {
-	case v.Caller.Has(role, channel):
-		return ""
-	case v.Caller.OpenNode:
-		return "Requires a browser on the node's own machine, because the node has no tokens."
-	case role == "admin", role == "operator" && channel == "":
-		return "Requires the " + role + " role."
-	}
-	return "Requires the " + role + ":" + cmp.Or(channel, "*") + " role."
 }

@@ -7,13 +7,32 @@ import (
 	"penstock/internal/humanize"
 )
 
+func jobPage(id string) string { return link("job", "id", id) }
+
+func jobLink(j apitype.Job) choice { return choice{Label: "Open the job", URL: jobPage(j.ID)} }
+
+func isUnfinished(j apitype.Job) bool { return j.State == "running" || j.State == "paused" }
+
+func (v *visit) startJob(request apitype.JobRequest) (apitype.Job, error) {
+	job, err := v.api.StartJob(v.ctx, request)
+	if err != nil {
+		return job, v.withJobInTheWay(err, request.Channel, request.Emitter)
+	}
+	return job, nil
+}
+
+// showStarted leads to the page of a replay that has just started.
+func (v *visit) showStarted(job apitype.Job, command string) error {
+	return v.done(jobPage(job.ID), notice{Title: "The replay has started", Tone: "pending", Text: sentences(job.Warnings...), Command: command})
+}
+
 func (v *visit) jobs() error {
 	jobs, err := v.api.Jobs(v.ctx)
 	if err != nil {
 		return err
 	}
 
-	differs := func(name, value string) bool { return v.Param(name) != "" && v.Param(name) != value }
+	differs := func(name, value string) bool { return v.filter(name) != "" && v.filter(name) != value }
 	jobs = slices.DeleteFunc(jobs, func(j apitype.Job) bool {
 		return differs("state", j.State) || differs("channel", j.Channel) || differs("emitter", j.Emitter) || differs("actor", j.Actor)
 	})
@@ -26,6 +45,9 @@ func (v *visit) jobs() error {
 	}
 
 	title := "No jobs"
+	if len(v.query) > 0 {
+		title += " match"
+	}
 	if len(jobs) > 0 {
 		title = humanize.Count(len(jobs), "job") + ", " + humanize.Number(running) + " running"
 	}
@@ -36,7 +58,23 @@ func (v *visit) jobs() error {
 
 type jobView struct {
 	apitype.Job
+	Success string // the word for the events that the job counts as delivered
 	Actions []action
+}
+
+// successOf returns what has really happened to the events that a job counts as delivered.
+func (v *visit) successOf(j apitype.Job) string {
+	if j.Kind == apitype.JobMove {
+		return "moved"
+	}
+
+	switch target := emitterIn(v.specOf(j.Channel), j.To); {
+	case target.Queue != nil:
+		return "queued"
+	case target.Delays():
+		return "delivered or scheduled"
+	}
+	return "delivered"
 }
 
 func (v *visit) job() error {
@@ -45,9 +83,9 @@ func (v *visit) job() error {
 		return err
 	}
 
-	view := jobView{Job: j}
-	if j.State == "running" || j.State == "paused" {
-		view.Actions = []action{v.jobAction(pauseVerb(j.State == "paused"), j), v.jobAction("cancel", j)}
+	view := jobView{Job: j, Success: v.successOf(j)}
+	if isUnfinished(j) {
+		view.Actions = []action{v.controlAction(pauseVerb(j.State == "paused"), j), v.controlAction("cancel", j)}
 	}
 
 	// A cancelled job's counts still change until its last attempts have finished.
@@ -55,7 +93,7 @@ func (v *visit) job() error {
 		v.Live.Every = fastRefresh
 	}
 
-	title := "The replay is " + j.State + ": " + humanize.Number(j.Delivered) + " delivered"
+	title := "The replay is " + j.State + ": " + humanize.Number(j.Delivered) + " " + view.Success
 	if j.Failed > 0 {
 		title += ", " + humanize.Number(j.Failed) + " failed"
 	}
@@ -71,12 +109,11 @@ var jobActions = map[string]action{
 	"cancel": {Label: "Cancel", Help: "Ends the job. Events that have not been sent yet are left unchanged.", Class: "dead"},
 }
 
-func (v *visit) jobAction(verb string, j apitype.Job) action {
+func (v *visit) controlAction(verb string, j apitype.Job) action {
 	a := jobActions[verb]
 	a.URL = link("job", "id", j.ID, "do", verb)
 	a.Command = command("job", verb, j.ID)
-	a.Denied = v.Needs("operator", j.Channel)
-	return a
+	return v.operatorAction(j.Channel, a)
 }
 
 func (v *visit) controlJob() error {
@@ -89,7 +126,7 @@ func (v *visit) controlJob() error {
 	if err != nil {
 		return err
 	}
-	return v.done(link("job", "id", id), notice{Title: "The job is " + state, Command: command("job", verb, id)})
+	return v.done(jobPage(id), notice{Title: "The job is " + state, Command: command("job", verb, id)})
 }
 
 // Unmoved counts the events that a move task has not taken out of its queue.

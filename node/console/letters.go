@@ -5,13 +5,11 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"io"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/humanize"
 )
@@ -19,9 +17,6 @@ import (
 const (
 	maxGroups      = 50
 	lettersPerPage = 7
-
-	// discardTimeout limits how long a single click keeps discarding.
-	discardTimeout = 20 * time.Second
 
 	// dryRunTimeout limits how long a page waits for the numbers on its buttons.
 	dryRunTimeout = time.Second
@@ -40,6 +35,19 @@ func (v *visit) selector() apitype.Selector {
 		Since:       v.Param("since"),
 		Until:       v.Param("until"),
 	}
+}
+
+// typedSelector is selector for the filter that a person has filled in. A type or a key may really end in a space.
+func (v *visit) typedSelector() (apitype.Selector, error) {
+	s := v.selector()
+	s.Channel, s.Emitter, s.Error = v.filter("channel"), v.filter("emitter"), v.filter("error")
+	if s.Since == "" {
+		return s, nil
+	}
+
+	since, err := v.typedTime("since", "")
+	s.Since = since.Query
+	return s, err
 }
 
 func selectorPairs(s apitype.Selector) []string {
@@ -70,7 +78,11 @@ type lettersView struct {
 	apitype.Groups
 	Rows     []groupRow
 	Filtered bool
+	Mistake  string // what is wrong with the filter
 	Chosen   *chosenGroup
+
+	// KeepChosen makes a background refresh leave the selected group and its count as they are.
+	KeepChosen bool
 }
 
 type groupRow struct {
@@ -101,17 +113,31 @@ type chosenGroup struct {
 	Force                        *action // only for poison
 }
 
+// Denials returns the buttons that are disabled, one for each reason.
+func (c chosenGroup) Denials() []action {
+	all := []action{c.Replay, c.Try, c.Discard}
+	all = slices.DeleteFunc(all, func(a action) bool { return a.Denied == "" })
+	return slices.CompactFunc(all, func(a, b action) bool { return a.Denied == b.Denied })
+}
+
 // Others counts the events that a replay sends only because they share a batch with those of the group.
 func (c chosenGroup) Others() uint64 { return c.Sends - min(c.Sends, c.Events) }
 
 func (v *visit) deadLetters() error {
-	groups, err := v.api.Groups(v.ctx, v.selector())
+	view := lettersView{Filtered: v.selector() != apitype.Selector{}}
+	selector, err := v.typedSelector()
+	if err == nil {
+		view.Groups, err = v.api.Groups(v.ctx, selector)
+	}
+	if isMistake(err) {
+		view.Mistake = sentences(problemOf(err).Detail)
+		return v.show("dead-letters", "This filter can’t be used", view)
+	}
 	if err != nil {
 		return err
 	}
 
-	view := lettersView{Groups: groups, Filtered: v.selector() != apitype.Selector{}}
-	for _, g := range groups.Groups {
+	for _, g := range view.Groups.Groups {
 		id := sha256.Sum256(fmt.Appendf(nil, "%q", []string{g.Channel, g.Emitter, g.State, g.Fingerprint}))
 		view.Rows = append(view.Rows, groupRow{Group: g, ID: fmt.Sprintf("%.8x", id)})
 	}
@@ -129,11 +155,10 @@ func (v *visit) deadLetters() error {
 		v.Live.From = v.With("group", view.Rows[at].ID)
 	}
 
-	// A background refresh leaves the selected group and its count unchanged.
-	if at >= 0 && v.r.Header.Get(refreshHeader) == "" {
-		if view.Chosen, err = v.choose(view.Rows[at]); err != nil {
-			return err
-		}
+	// A page that was opened without any group gets the first one that appears.
+	view.KeepChosen = v.r.Header.Get(refreshHeader) != "" && v.Param("group") != ""
+	if at >= 0 && !view.KeepChosen {
+		view.Chosen = v.choose(view.Rows[at])
 	}
 
 	view.Rows = view.Rows[:min(len(view.Rows), maxGroups)]
@@ -172,54 +197,44 @@ func (view lettersView) title() string {
 }
 
 // choose loads the newest dead letters of a group and builds its actions.
-func (v *visit) choose(g groupRow) (*chosenGroup, error) {
+func (v *visit) choose(g groupRow) *chosenGroup {
 	c := &chosenGroup{groupRow: g, Sends: g.Events}
 	if g.Selector == nil {
-		return c, nil
+		return c
 	}
 	s := *g.Selector
 
-	var err error
-	if c.Letters, err = v.api.NewestDeadLetters(v.ctx, s, lettersPerPage, v.Param("after")); err != nil {
-		return nil, err
+	letters, err := v.api.NewestDeadLetters(v.ctx, s, lettersPerPage, v.Param("after"))
+	if v.loaded("The events of the selected group", err) {
+		c.Letters = letters
 	}
 
-	denied := v.Needs("operator", g.Channel)
+	// An action leads back to this group, even if it empties it, so that its buttons never come to stand for other events.
+	back := v.returnAddress("group", g.ID, "after", "")
+	state := v.stateOf(g.Channel)
 
-	c.Try = v.tryAction("Test with one", g.Channel, g.Example, v.returnAddress("group", g.ID))
-	if n, known := v.batchSize(c.Try, g.Example); n > 1 {
-		c.Try.Label += " batch (" + humanize.Count(n, "event") + ")"
-	} else if !known {
+	var events int
+	c.Try, events = v.tryAction(state, g.Channel, g.Emitter, g.Example, back)
+	c.Try.Label = "Test with one"
+	if events > 1 {
+		c.Try.Label += " batch (" + humanize.Count(events, "event") + ")"
+	} else if events == unknownEvents {
 		c.Try.Label += " event or batch"
 	}
 
-	if g.State != "retrying" && denied == "" {
-		c.Sends = v.replaySize(replayRequest(s), g.Events)
+	if g.State != "retrying" {
+		v.addReplays(c, state)
 	}
 
-	// A replay that sends nothing may still close poison as filtered.
-	c.Replay = action{Label: "Replay " + humanize.Number(c.Sends), URL: groupLink(s, "replay", max(c.Sends, 1)), Denied: denied, Command: replayCommand(replayRequest(s))}
-	if g.State == "poison" && denied == "" {
-		c.Force = new(v.forceAction(s, g.Events))
-	}
-
-	c.Discard = action{
+	c.Discard = v.operatorAction(g.Channel, action{
 		Label:   "Discard…",
 		Class:   "dead",
 		Confirm: "Discard " + humanize.Count(g.Events, "event"),
 		Reason:  true,
-		URL:     groupLink(s, "discard", g.Events),
-		Denied:  denied,
+		URL:     groupLink(s, "discard", g.Events, "back", back),
 		Help:    "These events will never be delivered to " + g.Emitter + ". This cannot be undone.",
 		Command: dlqCommand("discard", s, "--reason", "TEXT"),
-	}
-	c.Export = action{
-		Label:   "Export",
-		URL:     groupLink(s, "export", g.Events),
-		Denied:  cmp.Or(denied, v.Needs("consumer", g.Channel)),
-		Command: dlqCommand("export", s),
-	}
-
+	})
 	if slices.ContainsFunc(c.Letters.DeadLetters, func(d apitype.DeadLetter) bool { return d.Events > 1 }) {
 		c.Discard.Help = "Each batch is discarded whole, including its good events. " + c.Discard.Help
 	}
@@ -227,7 +242,37 @@ func (v *visit) choose(g groupRow) (*chosenGroup, error) {
 		c.Discard.Help += " Once they are gone, the later events of their keys are sent. To discard those too, pause the emitter, " +
 			"and use penstock emitter purge with --event-key."
 	}
-	return c, nil
+
+	c.Export = v.operatorAction(g.Channel, action{
+		Label:     "Export",
+		URL:       groupLink(s, "export", g.Events, "back", back),
+		Command:   dlqCommand("export", s),
+		Downloads: true,
+	})
+	c.Export.deny(v.Needs("consumer", g.Channel))
+	return c
+}
+
+// addReplays adds the buttons that replay the whole group.
+func (v *visit) addReplays(c *chosenGroup, state channelState) {
+	s := *c.Selector
+	c.Replay = state.jobAction(c.Emitter, v.operatorAction(c.Channel, action{Command: replayCommand(replayRequest(s))}))
+
+	if c.Replay.Denied == "" {
+		preview := v.previewReplay(replayRequest(s), c.Events)
+		c.Sends = preview.Selected
+		if c.State == "poison" {
+			c.Force = new(v.forceAction(s, c.Events))
+		}
+
+		// A replay that sends nothing may still close the poison that it skips as filtered.
+		if preview.Selected+preview.Skipped == 0 {
+			c.Replay.deny(sentences("None of these events can be sent as they are", sentences(preview.Warnings...)))
+		}
+	}
+
+	c.Replay.Label = "Replay " + humanize.Number(c.Sends)
+	c.Replay.URL = groupLink(s, "replay", max(c.Sends, 1))
 }
 
 // groupLink returns the address of an action on a group, with the count that its button names. more are further parameters.
@@ -239,7 +284,7 @@ func groupLink(s apitype.Selector, name string, count uint64, more ...string) st
 func (v *visit) forceAction(s apitype.Selector, events uint64) action {
 	request := replayRequest(s)
 	request.Force = true
-	sends := v.replaySize(request, events)
+	sends := v.previewReplay(request, events).Selected
 
 	return action{
 		Label:   "Force…",
@@ -258,33 +303,17 @@ func (v *visit) dryRunContext() (context.Context, context.CancelFunc) {
 	return context.WithDeadline(v.ctx, v.dryRunsEnd)
 }
 
-// replaySize returns the number of events that a replay of a group would send. If the dry run fails, that is the group's own
-// number, which is safe because the API rejects a replay that would send more than its button says.
-func (v *visit) replaySize(request apitype.JobRequest, events uint64) uint64 {
+// previewReplay returns the dry run of a group's replay. If that fails, it assumes the group's own number of events, which is safe
+// because the API rejects a replay that would send more than its button says.
+func (v *visit) previewReplay(request apitype.JobRequest, events uint64) apitype.JobPreview {
 	ctx, cancel := v.dryRunContext()
 	defer cancel()
 
 	preview, err := v.api.PreviewJob(ctx, request)
 	if err != nil || !preview.Complete {
-		return events
+		return apitype.JobPreview{Selected: events}
 	}
-	return preview.Selected
-}
-
-// batchSize returns the number of events that the button for one dead letter sends. known is false if the dry run has failed.
-func (v *visit) batchSize(button action, id string) (events int, known bool) {
-	if button.Denied != "" {
-		return 0, true
-	}
-
-	ctx, cancel := v.dryRunContext()
-	defer cancel()
-
-	out, err := v.api.Replay(ctx, apitype.ActionRequest{IDs: []string{id}, DryRun: true})
-	if err != nil {
-		return 0, false
-	}
-	return max(out.Results[0].Events, 1), true
+	return preview
 }
 
 func replayRequest(s apitype.Selector) apitype.JobRequest {
@@ -298,137 +327,37 @@ func replayCommand(r apitype.JobRequest) string {
 	return dlqCommand("replay", r.Selector, "--rate", r.Rate, "--wait")
 }
 
-// tryAction returns a button that replays one dead letter and then redirects to the page in back.
-func (v *visit) tryAction(label, channel, id, back string) action {
-	return action{
-		Label:   label,
-		URL:     link("try", "id", id, "back", back),
-		Denied:  v.Needs("operator", channel),
-		Command: command("dlq", "replay", "--id", id),
-	}
-}
+// unknownEvents stands for the size of a batch whose dry run has failed.
+const unknownEvents = -1
 
-func (v *visit) tryOne() error {
-	id := v.Param("id")
-	out, err := v.api.Replay(v.ctx, apitype.ActionRequest{IDs: []string{id}, Reason: v.field("reason")})
+// tryAction returns a button, without its label, that replays one dead letter and then leads to the page in back. It also returns
+// the number of events that the button sends, or 0 if it is disabled.
+func (v *visit) tryAction(state channelState, channel, emitter, id, back string) (a action, events int) {
+	a = v.operatorAction(channel, action{
+		URL:     link("try", "channel", channel, "id", id, "back", back),
+		Command: command("dlq", "replay", "--id", id),
+	})
+	a.deny(state.whyNoReplay(), whyStopped(state.row(emitter)))
+	if a.Denied != "" {
+		return a, 0
+	}
+
+	ctx, cancel := v.dryRunContext()
+	defer cancel()
+
+	out, err := v.api.Replay(ctx, apitype.ActionRequest{IDs: []string{id}, DryRun: true})
 	if err != nil {
-		return err
+		return a, unknownEvents
 	}
 
-	result := out.Results[0]
-	n := notice{
-		Text:    strings.Join(out.Warnings, " "),
-		Quoted:  result.Detail,
-		Command: command("dlq", "replay", "--id", id),
-	}
-
-	subject := "The event"
-	if result.Events > 1 {
-		subject = "The batch of " + humanize.Count(result.Events, "event")
-	}
-
-	switch result.Status {
-	case "delivered":
-		n.Title = subject + " was replayed, and the destination accepted it"
-	case "failed":
-		n.Title, n.Tone = subject+" was replayed, but it failed again", "dead"
-	case "not_sent":
-		n.Title, n.Tone = subject+" was not sent", "warn"
+	switch result := out.Results[0]; result.Status {
+	case "forbidden":
+		a.deny(sentences(result.Detail), "It can’t be replayed.")
+	case "in_progress":
+		a = state.jobAction(emitter, a)
+		a.deny("Another replay is sending it.")
 	default:
-		n.Title, n.Tone = "The result of the replay: "+strings.ReplaceAll(result.Status, "_", " "), "warn"
+		events = max(result.Events, 1)
 	}
-	return v.done("dead-letters", n)
-}
-
-// confirmed returns the selector of an action on a group, and the count that its button has named. The API rejects the
-// action if it selects more.
-func (v *visit) confirmed() (apitype.Selector, uint64, error) {
-	s := v.selector()
-	count, err := strconv.ParseUint(v.Param("count"), 10, 64)
-	if err != nil || count == 0 || s.Until == "" || s.Fingerprint == "" {
-		return s, 0, errNoSuchAction
-	}
-	return s, count, nil
-}
-
-func (v *visit) replay() error {
-	s, count, err := v.confirmed()
-	if err != nil {
-		return err
-	}
-
-	request := replayRequest(s)
-	request.AtMost = count
-	request.Force = v.Param("force") != ""
-	request.Reason = v.field("reason")
-	if rate := v.field("rate"); rate != "" {
-		request.Rate = rate + "/s"
-	}
-
-	job, err := v.api.StartJob(v.ctx, request)
-	if err != nil {
-		return err
-	}
-	return v.done(link("job", "id", job.ID), notice{
-		Title:   "The replay has started",
-		Tone:    "pending",
-		Text:    humanize.Sentence(strings.Join(job.Warnings, ". ")),
-		Command: replayCommand(request),
-	})
-}
-
-func (v *visit) discard() error {
-	s, count, err := v.confirmed()
-	if err != nil {
-		return err
-	}
-
-	var total uint64
-	var last apitype.Discarded
-	deadline := time.Now().Add(discardTimeout)
-	for {
-		last, err = v.api.DiscardSelected(v.ctx, apitype.DiscardRequest{
-			Selector: s,
-			AtMost:   count - total,
-			Reason:   v.field("reason"),
-		})
-		total += last.Discarded
-
-		finished := last.Remaining == 0 || last.Discarded == 0 || total >= count
-		if err != nil || finished || time.Now().After(deadline) {
-			break
-		}
-	}
-
-	n := notice{Title: "Discarded " + humanize.Count(total, "event"), Command: dlqCommand("discard", s, "--reason", v.field("reason"))}
-	switch left := last.Remaining + last.InReplay; {
-	case err != nil && total == 0:
-		return err
-	case err != nil:
-		n.Tone, n.Text = "warn", "A later request failed, so some events may remain."
-	case left > 0:
-		n.Tone, n.Text = "warn", fmt.Sprintf("Remaining: %s, including %s being replayed.", humanize.Count(left, "event"), humanize.Number(last.InReplay))
-	}
-	return v.done("dead-letters", n)
-}
-
-func (v *visit) export() error {
-	s, _, err := v.confirmed()
-	if err != nil {
-		return err
-	}
-
-	sent, err := v.download("dead-letters.ndjson", func(w io.Writer) error {
-		return v.api.Export(v.ctx, client.DeadLetterFilter{Selector: s}, w)
-	})
-	if sent || err != nil {
-		return err
-	}
-
-	return v.done(link("dead-letters", selectorPairs(s)...), notice{
-		Title:   "There was nothing to export",
-		Tone:    "warn",
-		Command: dlqCommand("export", s),
-		Text:    "These dead letters were replayed or discarded in the meantime.",
-	})
+	return a, events
 }

@@ -105,22 +105,31 @@ func (v *visit) signedIn(h handler) error {
 	if err := v.readForm(maxForm); err != nil {
 		return err
 	}
-	return h(v)
+	if v.Posted() {
+		return h(v)
+	}
+	return v.read(h)
 }
 
 // identify creates the visit's API client, and asks the API who the caller is.
 func (v *visit) identify(token string) (err error) {
-	v.api, err = client.New(client.Config{
-		Addresses: []string{inProcess},
-		Token:     token,
-		Timeout:   25 * time.Second, // "Test with one" must be able to outlast a webhook's timeout.
-		Transport: transport{v.console.cfg.API, v.r, v.w},
-	})
-	if err != nil {
+	v.token = token
+	if err := v.connect(); err != nil {
 		return err
 	}
 
 	v.Caller, err = v.api.WhoAmI(v.ctx)
+	return err
+}
+
+func (v *visit) connect() (err error) {
+	v.api, err = client.New(client.Config{
+		Addresses: []string{inProcess},
+		Token:     v.token,
+		Stale:     v.Stale,
+		Timeout:   25 * time.Second, // "Test with one" must be able to outlast a webhook's timeout.
+		Transport: transport{v.console.cfg.API, v.r, v.w},
+	})
 	return err
 }
 

@@ -2,7 +2,6 @@ package console
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,6 +29,7 @@ type visit struct {
 	name    string // of the page
 	query   url.Values
 	api     *client.Client
+	token   string // of the API's client
 
 	dryRunsEnd time.Time // zero before the first one
 
@@ -41,6 +41,7 @@ type visit struct {
 	Notice  notice
 	Live    live
 	Ranges  []choice // of time, on a page with charts
+	Stale   bool     // the node has no leader, so the page shows the node's own copy of the state
 	Gaps    []string // the parts of the page that could not be loaded, each with its cause
 	View    any
 
@@ -60,6 +61,9 @@ const (
 	// refreshHeader marks the background requests with which the script refreshes a page.
 	refreshHeader = "Penstock-Refresh"
 
+	// submitHeader marks a form that the script submits. It shows a problem itself, so that the form keeps what was typed.
+	submitHeader = "Penstock-Submit"
+
 	// formReadTimeout limits the upload of a form.
 	formReadTimeout = 5 * time.Second
 
@@ -70,6 +74,12 @@ const (
 // Param returns a query parameter. Actions pass their subject in the query too, because a form would change the line
 // endings in a hidden field.
 func (v *visit) Param(name string) string { return v.query.Get(name) }
+
+// filter returns a query parameter that a person has typed, without the spaces that copying adds.
+func (v *visit) filter(name string) string { return strings.TrimSpace(v.Param(name)) }
+
+// Posted reports whether the page is the response to a form. The script then makes it safe to reload, and to go back to.
+func (v *visit) Posted() bool { return v.r.Method == http.MethodPost }
 
 // field returns what the user has entered into a form.
 func (v *visit) field(name string) string { return v.r.PostForm.Get(name) }
@@ -106,6 +116,25 @@ func (v *visit) acquireSlot(slots *semaphore.Fair, caller string) (release func(
 		return nil, errBusy
 	}
 	return func() { slots.Release(caller) }, nil
+}
+
+// read runs the handler of a page. Without a leader it reads this node's own copy of the state, because that is when an operator
+// needs the pages most.
+func (v *visit) read(h handler) error {
+	// A node without a lease would wait for a leader in each call.
+	if c, err := v.api.Cluster(v.ctx); err != nil || c.Lease {
+		err = h(v)
+		if err == nil || problemOf(err).Kind() != apitype.KindNoLeader {
+			return err
+		}
+	}
+
+	v.Stale = true
+	v.Ranges, v.Gaps = nil, nil
+	if err := v.connect(); err != nil {
+		return err
+	}
+	return h(v)
 }
 
 // loadStatus fetches the status that the frame of every page shows, unless it is already loaded. top limits the number of
@@ -180,117 +209,5 @@ func (v *visit) execute(page string) (string, error) {
 		v.console.cfg.Logger.Error("cannot render a page: this is a bug", "page", page, "error", err)
 		return "", rejection(http.StatusInternalServerError, "This page has a bug. The node's log has the details.")
 	}
-	return visible(out.String()), nil
+	return visiblePage(out.String()), nil
 }
-
-// rejection returns an error in the API's format for a problem that the console has found itself.
-func rejection(status int, detail string) error {
-	return &client.Problem{Problem: apitype.Problem{Status: status, Detail: detail}}
-}
-
-type problemView struct{ Detail, Advice string }
-
-// problemOf returns any error in the API's format.
-func problemOf(err error) *client.Problem {
-	if p, ok := client.AsProblem(err); ok {
-		return p
-	}
-	return &client.Problem{Problem: apitype.Problem{Status: http.StatusBadGateway, Detail: strings.TrimPrefix(err.Error(), inProcess+": ")}}
-}
-
-// fail shows why a page or an action has failed.
-func (v *visit) fail(err error) {
-	p := problemOf(err)
-	v.Live = live{}
-	v.Ranges = nil
-
-	switch {
-	case p.Status == http.StatusUnauthorized:
-		v.redirectToLogin()
-		return
-	case p.Kind() == apitype.KindStandby:
-		// A standby names the active node only to a viewer, and it cannot open a session, so ask for a token.
-		err = v.showLogin(p.Status, loginView{Problem: capital(humanize.Sentence(p.Detail)), Standby: true})
-	default:
-		title, advice := explain(p, client.Unknown(err))
-		err = v.render(p.Status, "problem", title, problemView{humanize.Sentence(p.Detail), advice})
-	}
-	if err != nil {
-		http.Error(v.w, err.Error(), http.StatusInternalServerError)
-	}
-}
-
-func explain(p *client.Problem, unknown bool) (title, advice string) {
-	switch {
-	case unknown:
-		return "This action may or may not have succeeded", "Check the page or the audit trail before you try again."
-	case p.Status == http.StatusForbidden:
-		return "You do not have permission to do this", "Nothing has changed."
-	case p.Status == http.StatusNotFound:
-		return "Not found", "It may have been removed, or the address may be mistyped."
-	case p.Status == http.StatusGone:
-		return "This event is no longer retained", "A channel keeps a finished event only for as long as its retention.keep setting allows."
-	case p.Kind() == apitype.KindStarting:
-		return "This node is starting", "Try again in a moment, or open the console of another node."
-	case p.Kind() == apitype.KindNoLeader:
-		return "The cluster has no leader right now", "An election takes a few seconds. The overview works without a leader and shows what is wrong."
-	case p.Status == http.StatusTooManyRequests || p.Status >= 500:
-		return "The node cannot handle this request right now", "Try again in a moment. If the problem persists, check the overview."
-	}
-	return "The request was rejected", "Nothing has changed. Go back to correct it."
-}
-
-// notice is the result of an action. The next page shows it once.
-type notice struct {
-	Tone, Title, Text string
-	Quoted            string // from another system
-	Command           string
-}
-
-// done completes an action. It stores the notice and redirects to a page, so that a reload does not repeat the action.
-func (v *visit) done(page string, n notice) error {
-	n.Tone = cmp.Or(n.Tone, "delivered")
-	n.Text = shorten(n.Text, 600)
-	n.Quoted = shorten(n.Quoted, 400)
-
-	// The action has already happened, so a shorter notice is better than an error. The second attempt fails only on a node
-	// that cannot perform any action.
-	if v.storeCookie(noticeCookie, n) != nil {
-		_ = v.storeCookie(noticeCookie, notice{Tone: n.Tone, Title: n.Title})
-	}
-
-	redirect(v.w, cmp.Or(localPage(v.Param("back")), page))
-	return nil
-}
-
-// download streams the output of write to the browser as a file. It reports whether anything was written.
-func (v *visit) download(name string, write func(io.Writer) error) (bool, error) {
-	file := &attachment{w: v.w, name: name}
-	err := write(file)
-	if err != nil && file.begun {
-		// Abort the response, so that the browser sees that the file is incomplete. Flush first, because the last bytes
-		// may say why.
-		_ = http.NewResponseController(v.w).Flush()
-		panic(http.ErrAbortHandler)
-	}
-	return file.begun, err
-}
-
-// attachment sets its headers with the first byte, so that an earlier error can still become a page.
-type attachment struct {
-	w     http.ResponseWriter
-	name  string
-	begun bool
-}
-
-func (a *attachment) Write(p []byte) (int, error) {
-	if !a.begun {
-		a.begun = true
-		a.w.Header().Set("Content-Type", "application/octet-stream")
-		a.w.Header().Set("Content-Disposition", fmt.Sprintf("attachment; filename=%q", a.name))
-	}
-	return a.w.Write(p)
-}
-
-// errNoSuchAction is the error for an address that no page of the console offers.
-var errNoSuchAction = rejection(http.StatusBadRequest, "The console has no such action.")

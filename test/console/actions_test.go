@@ -39,7 +39,7 @@ func (s *story) deadLetters(t *testing.T) {
 	b.shows("15 dead letters, 2 causes", "Replay 12")
 	b.offers("penstock dlq replay orders/billing")
 	b.click("#group", "Test with one")
-	b.shows("it failed again")
+	b.shows("the attempt failed")
 
 	billing, err := s.api.Emitter(t.Context(), "orders", "billing")
 	require.NoError(t, err)
@@ -112,7 +112,7 @@ func (s *story) moveQueue(t *testing.T) {
 	b.press("#actions", "Move…")
 	b.fill("details[open] [name=to]", "fresh")
 	b.fill("details[open] [name=reason]", "a reason from the browser")
-	b.click("details[open] form", "Move the events")
+	b.click("details[open] form", "Move up to 3 events")
 	b.comesToShow("The move is done: 3 of 3 events moved")
 	b.shows("sent to fresh")
 	b.open(s.home + "emitter?channel=tasks&name=fresh")

@@ -198,11 +198,36 @@ func (b *browser) click(within, label string) {
 	b.loads(func() { b.press(within, label) })
 }
 
+// loads waits for a new page, for new content in the place of this one, or for the refusal of a form.
 func (b *browser) loads(cause func()) {
 	b.t.Helper()
-	eval[bool](b, "window.former = true")
+	eval[bool](b, `document.querySelector("main").firstElementChild.former = true, document.querySelector("#refusal b")?.remove(), true`)
 	cause()
-	b.until(`!window.former && document.readyState === "complete" && document.querySelector("main")`)
+	b.until(`document.readyState === "complete" && !document.querySelector(".sending") &&
+		(!document.querySelector("main").firstElementChild.former || document.querySelector("#refusal b"))`)
+}
+
+// typeInto replaces the text of a field, as a person would.
+func (b *browser) typeInto(selector, value string) {
+	b.t.Helper()
+	eval[bool](b, fmt.Sprintf("document.querySelector(%[1]q).focus(), document.querySelector(%[1]q).select(), true", selector))
+	_, err := chromedp.Call(b.ctx, input.InsertText, input.InsertTextParams{Text: value})
+	require.NoError(b.t, err)
+}
+
+// value returns the text of a field.
+func (b *browser) value(selector string) string {
+	b.t.Helper()
+	return eval[string](b, fmt.Sprintf("document.querySelector(%q).value", selector))
+}
+
+// disabled requires that a button is disabled, and that the page says why.
+func (b *browser) disabled(within, label, reason string) {
+	b.t.Helper()
+	states := eval[[]bool](b, fmt.Sprintf(`[...document.querySelectorAll(%q + " :is(a, button, summary)")]
+		.filter(e => e.checkVisibility() && e.innerText.trim().startsWith(%q)).map(e => e.disabled === true)`, within, label))
+	require.Equal(b.t, []bool{true}, states, "%q is offered:\n%s", label, b.text())
+	b.shows(reason)
 }
 
 func (b *browser) fill(selector, value string) {

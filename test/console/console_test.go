@@ -116,7 +116,7 @@ func (s *story) viewer(t *testing.T) {
 		require.NotRegexp(t, "KB-220|currency is required|no healthy upstream|postcode|records 100", eval[string](b, "document.documentElement.outerHTML"), page[0])
 	}
 	maps.DeleteFunc(s.posts, func(address string, _ bool) bool { return strings.Contains(address, "/login") })
-	for _, kind := range []string{"send", "channel", "try", "resend", "replay", "discard", "export", "backup", "do=test", "do=retry", "do=pause",
+	for _, kind := range []string{"send", "channel", "try", "resend", "replay", "range", "drop", "discard", "export", "backup", "do=test", "do=retry", "do=pause",
 		"do=drain", "do=skip", "do=cancel", "do=transfer", "do=join", "do=remove"} {
 		require.Contains(t, fmt.Sprint(s.posts), kind)
 	}

@@ -172,6 +172,7 @@ func pages(event apitype.SentEvent, job string) [][2]string {
 		{"channels", "channels"}, {"channel", "channel?name=payments"}, {"spec", "channel?name=payments&tab=spec"}, {"new-channel", "channel"},
 		{"emitters", "emitters"}, {"emitter", "emitter?channel=github&name=ci&last=15m"}, {"source", "source?channel=payments&name=bank&last=15m"},
 		{"dead-letters", "dead-letters"}, {"parked", "dead-letters?state=parked"}, {"jobs", "jobs"}, {"cluster", "cluster?last=15m"},
+		{"range", "range?channel=orders&emitter=warehouse&since=1h"},
 		{"audit", "audit"}, {"missing", "emitter?channel=orders&name=nobody"}, {"login", "login"},
 	}
 	if job != "" {

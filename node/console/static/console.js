@@ -63,6 +63,7 @@ for (const address of document.querySelectorAll("[data-path]")) {
 function inUse(part) {
   const selection = getSelection();
   return (
+    document.body.classList.contains("sending") ||
     part.matches(":focus-visible") ||
     part.querySelector(":focus-visible, details[open], a:hover, button:hover, summary:hover") !== null ||
     (!selection.isCollapsed && selection.containsNode(part, true))
@@ -87,7 +88,7 @@ function update(part, fresh) {
 
 // apply takes the parts of a fresh page, and keeps in its place what the person looks at. It reports whether it took all.
 function apply(page) {
-  const parts = Array.from(document.querySelectorAll("[data-live]"));
+  const parts = Array.from(document.querySelectorAll("[data-live]")).filter((part) => page.getElementById(part.id));
   const free = parts.filter((part) => !inUse(part));
   const anchor =
     parts.find((part) => !free.includes(part) && main.contains(part)) ??
@@ -95,10 +96,7 @@ function apply(page) {
       (part) => scrollY > 0 && part.getBoundingClientRect().top >= 0,
     );
   const top = anchor?.getBoundingClientRect().top;
-  for (const part of free) {
-    const fresh = page.getElementById(part.id);
-    if (fresh) update(part, fresh);
-  }
+  for (const part of free) update(part, page.getElementById(part.id));
   if (anchor?.isConnected) scrollBy(0, anchor.getBoundingClientRect().top - top);
   document.title = page.title;
   const next = page.querySelector("main").dataset;
@@ -117,7 +115,7 @@ function age() {
   return seconds < 120 ? `${seconds} s` : `${Math.floor(seconds / 60)} min`;
 }
 
-function show(tone, text, problem = "") {
+function show(tone, text, problem = "", offerLogin = false) {
   const light = document.getElementById("live");
   light.className = `small dot ${tone}`;
   light.textContent = text;
@@ -126,6 +124,7 @@ function show(tone, text, problem = "") {
   banner.hidden = problem === "";
   banner.querySelector("b").textContent = problem;
   banner.querySelector("span").textContent = age();
+  banner.querySelector("a").hidden = !offerLogin;
   document.body.classList.toggle("lost", problem !== "");
 }
 
@@ -134,15 +133,16 @@ async function refresh() {
   busy = true;
   clearTimeout(timer);
   const slow = setTimeout(() => show("warn", `Waiting · ${age()} old`), 3000);
+  let loggedOut = false;
   try {
     const response = await fetch(main.dataset.from || location.href, {
       headers: { "Penstock-Refresh": "1" },
       signal: AbortSignal.timeout(respondWithin),
     });
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
-    if (response.redirected) {
-      main.dataset.every = 0;
-      show("dead", "", "Your session has ended. Reload the page to log in.");
+    loggedOut = response.redirected;
+    if (loggedOut) {
+      show("dead", `Not live · ${age()} old`, "Your session has ended.", true);
     } else if (!response.ok) {
       show(
         "dead",
@@ -160,7 +160,9 @@ async function refresh() {
   }
   clearTimeout(slow);
   busy = false;
-  timer = setTimeout(refresh, main.dataset.every);
+
+  // After a login in another tab, the return to this one starts the next refresh.
+  if (!loggedOut) timer = setTimeout(refresh, main.dataset.every);
 }
 
 if (Number(main.dataset.every) > 0) {
