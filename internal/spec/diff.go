@@ -19,6 +19,16 @@ type Change struct {
 	To   json.RawMessage `json:"to,omitempty"`
 }
 
+// AddsMember reports whether the change adds a whole emitter or source.
+func (c Change) AddsMember() bool { return c.isMember() && len(c.From) == 0 }
+
+// RemovesMember reports whether the change removes a whole emitter or source.
+func (c Change) RemovesMember() bool { return c.isMember() && len(c.To) == 0 }
+
+func (c Change) isMember() bool {
+	return strings.HasSuffix(c.Path, "]") && !strings.Contains(c.Path, "].")
+}
+
 // maxShown bounds a value in Change.String, in bytes.
 const maxShown = 2000
 

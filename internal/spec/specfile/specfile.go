@@ -14,9 +14,16 @@ import (
 // ToJSON converts a file with one channel to the body of a PUT. It validates all but the filters, which only a node or
 // package expr can compile. REDACTED stays as it is. Pass the text of an error to Mistakes.
 //
+// No variable has a value here, so $(NAME) is a mistake, as it is for the command line without --var.
+//
 // A hostile file can take 550 bytes of memory for each of its bytes, or 128 MiB through its aliases, and a few seconds of one
 // core. So a server must limit the file's size and the number of concurrent calls, also of Mistakes and Format.
 func ToJSON(file []byte) (name string, body json.RawMessage, err error) {
+	file, err = Variables(nil).Expand(file)
+	if err != nil {
+		return "", nil, fmt.Errorf("parse channels: %w", err)
+	}
+
 	channels, err := spec.ParseYAML(file)
 	if err != nil {
 		return "", nil, err
