@@ -47,6 +47,8 @@ type PutOptions struct {
 	// IfMatch, unless it is empty, is the ETag of the channel that the caller has read. The change and its preview
 	// fail if the channel has changed since. See ChangedMeanwhile.
 	IfMatch string
+	// IfAbsent makes the change and its preview fail if the channel exists. See ChangedMeanwhile. A node of 0.3.0 ignores it.
+	IfAbsent bool
 }
 
 func (o PutOptions) query() url.Values {
@@ -73,10 +75,13 @@ func (o PutOptions) request(method, name string) request {
 	if o.IfMatch != "" {
 		r.header.Set("If-Match", o.IfMatch)
 	}
+	if o.IfAbsent {
+		r.header.Set("If-None-Match", "*")
+	}
 	return r
 }
 
-// ChangedMeanwhile reports whether a change was rejected because the channel no longer matches the IfMatch option. It
+// ChangedMeanwhile reports whether a change was rejected because the channel no longer meets IfMatch or IfAbsent. It
 // returns false after an unknown outcome, because the call itself may have changed the channel.
 func ChangedMeanwhile(err error) bool {
 	return kindOf(err) == apitype.KindPrecondition && !Unknown(err)
@@ -105,6 +110,30 @@ func (c *Client) PreviewChannel(ctx context.Context, name string, specJSON json.
 		return out, p
 	}
 	return out, err
+}
+
+// PutPreviewed is PutChannel for a spec whose preview somebody has approved. It fails if the channel was changed or created
+// after that preview, unless it now has this very spec, as it does after an attempt whose response was lost. So it is safe
+// to repeat. The spec must include its name, and the preconditions in o are ignored.
+func (c *Client) PutPreviewed(
+	ctx context.Context, name string, specJSON json.RawMessage, preview apitype.ChannelPreview, o PutOptions,
+) (apitype.Applied, error) {
+	o.IfMatch, o.IfAbsent = "", preview.Version == 0
+	if !o.IfAbsent {
+		o.IfMatch = apitype.ChannelETag(preview.Index, preview.Version)
+	}
+
+	applied, err := c.PutChannel(ctx, name, specJSON, o)
+	if kindOf(err) != apitype.KindPrecondition {
+		return applied, err
+	}
+
+	same, compareErr := c.UnchangedChannels(ctx, []json.RawMessage{specJSON})
+	if compareErr != nil || len(same) == 0 {
+		return applied, err
+	}
+	same[0].Changed = preview.Changed
+	return same[0], nil
 }
 
 // UnchangedChannels finds the JSON specs that would change nothing, and returns what PutChannel would return for them. Each
@@ -144,8 +173,10 @@ type DeleteOptions struct {
 // job is unfinished. After an unknown outcome it tries the next node, and then treats a missing channel as success. The
 // result then has only the name.
 func (c *Client) DeleteChannel(ctx context.Context, name string, o DeleteOptions) (apitype.Applied, error) {
+	options := PutOptions{Discard: o.Discard, Reason: o.Reason, IfMatch: o.IfMatch}
+
 	var out apitype.Applied
-	err := c.send(ctx, PutOptions(o).request(http.MethodDelete, name), nil, &out)
+	err := c.send(ctx, options.request(http.MethodDelete, name), nil, &out)
 	if Unknown(err) && NotFound(err) {
 		return apitype.Applied{Name: name}, nil
 	}

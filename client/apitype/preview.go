@@ -11,8 +11,9 @@ type PreviewRequest struct {
 	// channel's emitters that have a transform.
 	Emitters []PreviewEmitter `json:"emitters,omitempty"`
 
-	// Position selects an event of the channel, and Sample supplies a made-up one. Both bypass the emitter's types and
-	// filter. If neither is set, the preview uses the latest three events that each emitter selects.
+	// Position selects an event of the channel, and Sample supplies a made-up one. Such an event is transformed even if
+	// the emitter would not send it, so check Filtered and FilterError. If neither is set, the preview uses the latest three
+	// events that each emitter selects.
 	Position *Position `json:"position,omitempty"`
 	Sample   *Sample   `json:"sample,omitempty"`
 }
@@ -50,7 +51,13 @@ const MaxPreviewBytes = 32 << 10
 type Preview struct {
 	Emitter  string    `json:"emitter"`
 	Position *Position `json:"position,omitempty"` // absent for a sample
-	// Error is set if the event would be poison. The fields below are then empty.
+
+	// Filtered means that the emitter's types or filter exclude the event, and FilterError that the filter fails, which would
+	// make the event poison. In both cases nothing would be sent, and the fields below only show what the transform builds.
+	Filtered    bool   `json:"filtered,omitempty"`
+	FilterError string `json:"filter_error,omitempty"`
+
+	// Error is set if the transform fails, so that the event would be poison. The fields below are then empty.
 	Error string `json:"error,omitempty"`
 	// Data is the event's data as text, and only its start if Cut is set.
 	Data    string            `json:"data,omitempty"`

@@ -133,7 +133,7 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit
 		want.DefaultKeys(&have.Spec)
 	}
 
-	version, prob := ifMatch(r, have)
+	version, prob := putCondition(r, have)
 	if prob != nil {
 		return putResponse{}, a.mentionRetry(prob, want)
 	}

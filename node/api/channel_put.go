@@ -12,6 +12,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/fsm"
+	"penstock/fsm/command"
 	"penstock/internal/secret"
 	"penstock/internal/signature"
 	"penstock/internal/spec"
@@ -51,6 +52,19 @@ func ifMatch(r *http.Request, ch fsm.ChannelInfo) (version uint64, prob *problem
 		}
 	}
 	return 0, preconditionFailed("the channel's ETag is " + current)
+}
+
+// putCondition evaluates the preconditions of a PUT, and returns the IfVersion of its command.
+func putCondition(r *http.Request, ch fsm.ChannelInfo) (version uint64, prob *problem) {
+	version, prob = ifMatch(r, ch)
+	if prob != nil || r.Header.Get("If-None-Match") != "*" {
+		return version, prob
+	}
+
+	if ch.Version != 0 {
+		return 0, preconditionFailed("the channel exists")
+	}
+	return command.IfAbsent, nil
 }
 
 // proxiedTag matches a channel's ETag as a proxy that compresses responses may pass it on. nginx and Envoy make the tag weak,

@@ -53,6 +53,17 @@ func TestANewChannelRejectsEventsWithoutAKey(t *testing.T) {
 	})
 }
 
+func TestIfNoneMatchLetsOnlyOneCallerCreateAChannel(t *testing.T) {
+	const ifAbsent = "If-None-Match: *"
+	s := newSurface(t)
+	require.Equal(t, 201, s.putByKey("", ifAbsent).code)
+	s.putByKey(`,"type":"b"`, ifAbsent).problem(412, "precondition-failed")
+
+	s.call("DELETE", "/v1/channels/orders", "").ok(nil)
+	s.BeforePropose = func(context.Context, []byte) error { s.Put(orders()); return nil } // after the node's own check
+	s.putByKey(`,"type":"b"`, ifAbsent).problem(412, "precondition-failed")
+}
+
 func TestIfMatchPreventsALostUpdate(t *testing.T) {
 	s := newSurface(t)
 	s.putByKey("", "If-Match: *").problem(412, "precondition-failed")

@@ -45,6 +45,31 @@ func TestAPreviewOfASampleNeedsNoChannel(t *testing.T) {
 	})
 }
 
+func TestAPreviewSaysWhetherTheEmitterSelectsASample(t *testing.T) {
+	searchable(t, func(t *testing.T, s *surface) {
+		var out apitype.Previews
+		s.call("POST", previewPath, `{"sample":{"type":"paid","data":{"n":"1"}},"emitters":[
+			{"name":"selects","types":["paid"],"filter":"data.n == '1'"},
+			{"name":"other-type","types":["refunded"]},
+			{"name":"other-data","filter":"data.n == '2'"},
+			{"name":"fails","filter":"data.n > 5"},
+			{"name":"invalid","filter":"data.n ="}]}`).ok(&out)
+
+		var filtered, failed []string
+		for _, p := range out.Previews {
+			require.JSONEq(t, `{"n":"1"}`, p.Data, "a caller that knows neither field still gets the data")
+			if p.Filtered {
+				filtered = append(filtered, p.Emitter)
+			}
+			if p.FilterError != "" {
+				failed = append(failed, p.Emitter)
+			}
+		}
+		require.Equal(t, []string{"other-type", "other-data"}, filtered)
+		require.Equal(t, []string{"fails", "invalid"}, failed)
+	})
+}
+
 func TestAPreviewRejectsBadRequestsAndBoundsItsResponse(t *testing.T) {
 	searchable(t, func(t *testing.T, s *surface) {
 		for request, want := range map[string]string{

@@ -212,7 +212,7 @@ func (a *API) table() []route {
 			pattern: "PUT /v1/channels/{channel}",
 			need:    needAdmin,
 			query:   q("discard", "dry_run", "reason", "timeout"),
-			headers: []string{"If-Match"},
+			headers: []string{"If-Match", "If-None-Match"},
 			body:    maxSpecBytes,
 			change:  true,
 			action:  "channel.put",

@@ -9,6 +9,7 @@ import (
 
 	"penstock/client/apitype"
 	"penstock/event"
+	"penstock/internal/expr"
 	"penstock/internal/limit/semaphore"
 	"penstock/internal/spec"
 	"penstock/node/dispatch/routing"
@@ -55,10 +56,7 @@ func (s *Service) Preview(ctx context.Context, q PreviewQuery) (apitype.Previews
 			break
 		}
 
-		if q.Event != nil || !q.Position.IsZero() {
-			e.Selection = spec.Selection{}
-		}
-		results, err := s.workers.Preview(ctx, e.Selection, e.Transform, sample, previewsPerEmitter)
+		results, err := s.previewEmitter(ctx, q, e, sample)
 		if errors.Is(err, semaphore.ErrNoSlot) {
 			return out, err
 		}
@@ -72,6 +70,13 @@ func (s *Service) Preview(ctx context.Context, q PreviewQuery) (apitype.Previews
 		}
 	}
 	return out, nil
+}
+
+func (s *Service) previewEmitter(ctx context.Context, q PreviewQuery, e PreviewEmitter, sample routing.Sample) ([]routing.Previewed, error) {
+	if q.Event != nil || !q.Position.IsZero() {
+		return s.workers.PreviewAll(ctx, e.Selection, e.Transform, sample)
+	}
+	return s.workers.Preview(ctx, e.Selection, e.Transform, sample, previewsPerEmitter)
 }
 
 func (s *Service) sampleFor(ctx context.Context, q PreviewQuery) (routing.Sample, error) {
@@ -102,6 +107,13 @@ func previewOf(emitter string, r routing.Previewed) apitype.Preview {
 	}
 	if r.Err != nil {
 		p.Error = r.Err.Error()
+	}
+
+	switch r.Selected.Verdict {
+	case expr.NoMatch:
+		p.Filtered = true
+	case expr.Failed:
+		p.FilterError = r.Selected.Reason
 	}
 
 	p.DueAt = r.Output.DeliverAt.UTC()

@@ -111,6 +111,7 @@ parameters:
   header traceparent: {description: The W3C trace context for the events that have none of their own.}
   header tracestate: {description: The state that belongs to traceparent.}
   header If-Match: {description: The ETag of an earlier response. The request fails if the channel has changed since.}
+  header If-None-Match: {description: "With the value *, the request fails if the channel exists. Other values are ignored."}
 
 operations:
   POST /v1/channels/{channel}/events:
