@@ -10,7 +10,6 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -241,25 +240,6 @@ func resultOf(c apitype.Applied) string {
 func (a *app) printWarnings(channel string, warnings []string) {
 	for _, warning := range warnings {
 		a.notef("penstock: warning: channel %s: %s", channel, warning)
-	}
-}
-
-// printChange prints one change to a spec. A removed emitter or source is shown by its name alone, and a new one with a
-// line for each field.
-func printChange(w io.Writer, c apitype.Change) {
-	var fields map[string]json.RawMessage
-	isMember := strings.HasSuffix(c.Path, "]") && !strings.Contains(c.Path, "].")
-	switch {
-	case isMember && len(c.To) == 0:
-		fmt.Fprintf(w, "  - %s\n", c.Path)
-	case isMember && len(c.From) == 0 && json.Unmarshal(c.To, &fields) == nil:
-		fmt.Fprintf(w, "  + %s\n", c.Path)
-		delete(fields, "name")
-		for _, name := range slices.Sorted(maps.Keys(fields)) {
-			fmt.Fprintf(w, "    %s\n", spec.Change{Path: name, To: fields[name]})
-		}
-	default:
-		fmt.Fprintf(w, "  %s\n", spec.Change(c))
 	}
 }
 

@@ -354,7 +354,7 @@ func (d *channelsDiff) print(w io.Writer) {
 		if c.Changed && len(c.Changes) == 0 {
 			fmt.Fprintln(w, "  ~ the order of its emitters or sources")
 		}
-		for _, change := range d.shownChanges(c) {
+		for _, change := range d.stated[c.Name].Shown(c) {
 			printChange(w, change)
 		}
 		for _, path := range d.Skipped[c.Name] {
@@ -367,21 +367,6 @@ func (d *channelsDiff) print(w io.Writer) {
 			fmt.Fprintf(w, "  - sources[%s]\n", source)
 		}
 	}
-}
-
-// shownChanges returns the changes that a person should review. The defaults of a new channel would bury what its file
-// says. In an existing channel they stay, because a key that returns to its default is a change like any other.
-func (d *channelsDiff) shownChanges(c apitype.ChannelPreview) (shown []apitype.Change) {
-	if c.Version != 0 {
-		return c.Changes
-	}
-
-	for _, change := range c.Changes {
-		if stated, ok := d.stated[c.Name].Filter(spec.Change(change)); ok {
-			shown = append(shown, apitype.Change(stated))
-		}
-	}
-	return shown
 }
 
 // printPreviewWarnings prints the warnings of the dry runs, once. An apply does that only before a question, because they can be

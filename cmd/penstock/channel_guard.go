@@ -2,10 +2,8 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -13,6 +11,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/internal/humanize"
 	"penstock/internal/spec"
+	"penstock/internal/spec/review"
 )
 
 // applyFlags holds the flags that decide what "channel apply" may do.
@@ -67,56 +66,37 @@ func (a *app) previewAndApply(ctx context.Context, c *client.Client, steps []cha
 
 // check returns an error for each change that needs a flag which is not set.
 func (f applyFlags) check(diff *channelsDiff) error {
+	overrides := map[review.Kind]struct {
+		given  bool
+		advice string
+	}{
+		review.RemovesSources:  {f.removeSources, "if that is intended, pass --remove-sources"},
+		review.RemovesEmitters: {f.removeEmitters || f.prune, "if that is intended, pass --remove-emitters"},
+		review.FailsTrial:      {f.ignoreTrial, "fix it, or pass --ignore-trial"},
+	}
+
 	errs := diff.rejectedChanges()
-	if !f.removeSources {
-		errs = append(errs, checkSourceRemovals(diff)...)
+	check := func(channel string, refusals []review.Refusal) {
+		for _, r := range refusals {
+			if override := overrides[r.Kind]; !override.given {
+				errs = append(errs, fmt.Errorf("channel %q %s; %s", channel, r.Text, override.advice))
+			}
+		}
 	}
 
 	for _, channel := range diff.Channels {
-		removed := removedEmitters(channel)
-		if len(removed) > 0 && !f.removeEmitters && !f.prune {
-			errs = append(errs, fmt.Errorf("channel %q would lose %s missing from its file (%s); if that is intended, pass --remove-emitters",
-				channel.Name, humanize.Count(len(removed), "emitter"), strings.Join(removed, ", ")))
-		}
-		if channel.TrialFailed && !f.ignoreTrial {
-			errs = append(errs, fmt.Errorf("channel %q has an expression that fails on its latest events; fix it, or pass --ignore-trial", channel.Name))
-		}
+		check(channel.Name, review.Refusals(channel))
+	}
+	for _, channel := range diff.Undeclared {
+		check(channel.Name, review.SourceRefusals(channel.Sources))
 	}
 	return errors.Join(errs...)
-}
-
-func removedEmitters(channel apitype.ChannelPreview) []string {
-	var names []string
-	for _, change := range channel.Changes {
-		name, field, isEmitter := emitterField(change)
-		if isEmitter && field == "" && len(change.To) == 0 {
-			names = append(names, name)
-		}
-	}
-	return names
-}
-
-// emitterField splits the path of a change to an emitter. field is "" if the whole emitter is added or removed.
-func emitterField(change apitype.Change) (emitter, field string, ok bool) {
-	rest, ok := strings.CutPrefix(change.Path, "emitters[")
-	emitter, field, _ = strings.Cut(rest, "]")
-	return emitter, strings.TrimPrefix(field, "."), ok
 }
 
 // confirmRescheduling asks before a change that may send or discard the events that are already waiting, because applying
 // the old file again would not undo that.
 func (a *app) confirmRescheduling(ctx context.Context, c *client.Client, diff *channelsDiff) error {
-	risks := map[target][]string{}
-	for _, channel := range diff.Channels {
-		for _, change := range channel.Changes {
-			emitter, field, isEmitter := emitterField(change)
-			if risk := riskToPending(field, change); isEmitter && risk != "" {
-				t := target{channel.Name, emitter}
-				risks[t] = append(risks[t], risk)
-			}
-		}
-	}
-	if len(risks) == 0 {
+	if !slices.ContainsFunc(diff.Channels, review.Reschedules) {
 		return nil
 	}
 
@@ -125,56 +105,50 @@ func (a *app) confirmRescheduling(ctx context.Context, c *client.Client, diff *c
 		return fmt.Errorf("read the ledgers: %w", err)
 	}
 
-	var total uint64
-	var details []string
-	for _, ledger := range ledgers {
-		for _, e := range ledger.Emitters {
-			t := target{ledger.Channel, e.Emitter}
-			if e.Removed || e.Pending == 0 || len(risks[t]) == 0 {
-				continue
-			}
-			total += e.Pending
-			details = append(details, fmt.Sprintf("%s: %s %s", t, humanize.Count(e.Pending, "event"), strings.Join(risks[t], ", and ")))
+	var risks []review.Risk
+	for _, channel := range diff.Channels {
+		if i := slices.IndexFunc(ledgers, func(l apitype.Ledger) bool { return l.Channel == channel.Name }); i >= 0 {
+			risks = append(risks, review.Rescheduled(channel, ledgers[i])...)
 		}
 	}
-	if total == 0 {
-		return nil
-	}
-
-	a.printPreviewWarnings(diff)
-	return a.confirm(ctx, c, "affect "+humanize.Count(total, "pending event"), details...)
+	return a.confirmRisks(ctx, c, diff, "affect", risks)
 }
 
 // confirmAtMostOnce asks before a change to at-most-once gives up the events that have had an attempt.
 func (a *app) confirmAtMostOnce(ctx context.Context, c *client.Client, diff *channelsDiff) error {
-	var total uint64
-	var details []string
-	action := "give up "
+	var risks []review.Risk
+	verb := "give up"
 	for _, channel := range diff.Channels {
-		atRisk, upTo := channel.WouldLose, ""
+		if !diff.unchecked[channel.Name] || !becomesAtMostOnce(channel) {
+			risks = append(risks, review.GivenUp(channel)...)
+			continue
+		}
 
 		// Only a node's dry run counts the events that have had an attempt. Without one, any pending event may be among them.
-		if diff.unchecked[channel.Name] && becomesAtMostOnce(channel) {
-			var err error
-			atRisk, err = pendingByEmitter(ctx, c, channel.Name)
-			if err != nil {
-				return err
-			}
-			action, upTo = "give up as many as ", "up to "
+		pending, err := pendingByEmitter(ctx, c, channel.Name)
+		if err != nil {
+			return err
 		}
+		risks = append(risks, review.GivenUpAtMost(channel.Name, pending)...)
+		verb = "give up as many as"
+	}
+	return a.confirmRisks(ctx, c, diff, verb, risks)
+}
 
-		for _, emitter := range slices.Sorted(maps.Keys(atRisk)) {
-			total += atRisk[emitter]
-			details = append(details, fmt.Sprintf("%s: %s%s (retrying, parked or leased) would be given up as lost under at-most-once",
-				target{channel.Name, emitter}, upTo, humanize.Count(atRisk[emitter], "event")))
-		}
+// confirmRisks asks one question about all the risks, if there are any.
+func (a *app) confirmRisks(ctx context.Context, c *client.Client, diff *channelsDiff, verb string, risks []review.Risk) error {
+	var total uint64
+	var details []string
+	for _, risk := range risks {
+		total += risk.Events
+		details = append(details, risk.Text)
 	}
 	if total == 0 {
 		return nil
 	}
 
 	a.printPreviewWarnings(diff)
-	return a.confirm(ctx, c, action+humanize.Count(total, "pending event"), details...)
+	return a.confirm(ctx, c, verb+" "+humanize.Count(total, "pending event"), details...)
 }
 
 func becomesAtMostOnce(channel apitype.ChannelPreview) bool {
@@ -200,24 +174,6 @@ func pendingByEmitter(ctx context.Context, c *client.Client, channel string) (ma
 	return pending, nil
 }
 
-// riskToPending says what a change to an emitter's field may do to its pending events, or returns "" if it is harmless.
-func riskToPending(field string, change apitype.Change) string {
-	// A value that is absent, or that is no duration, counts as zero.
-	var from, to spec.Duration
-	_ = json.Unmarshal(change.From, &from)
-	_ = json.Unmarshal(change.To, &to)
-
-	switch {
-	case field == "delay" && to < from:
-		return "may be sent at once, unless expire_after discards them"
-	case field == "deliver_at":
-		return "may be sent at once, or become poison if deliver_at fails for them"
-	case field == "expire_after" && to > 0 && (from == 0 || to < from):
-		return "may be discarded as expired"
-	}
-	return ""
-}
-
 // confirmLosses asks before channels are pruned, or emitters are removed together with their events.
 func (a *app) confirmLosses(ctx context.Context, c *client.Client, diff *channelsDiff, discard bool) error {
 	var targets []target
@@ -226,7 +182,7 @@ func (a *app) confirmLosses(ctx context.Context, c *client.Client, diff *channel
 	}
 	if discard {
 		for _, channel := range diff.Channels {
-			for _, emitter := range removedEmitters(channel) {
+			for _, emitter := range review.RemovedEmitters(channel) {
 				targets = append(targets, target{channel.Name, emitter})
 			}
 		}
@@ -285,26 +241,15 @@ func describeLoss(t target, ledger apitype.Ledger) string {
 }
 
 // putPreviewed applies a step only to the version of the channel that was previewed. Otherwise it could remove an emitter
-// that somebody has added since.
+// that somebody has added since, or replace a channel that somebody has created.
 func putPreviewed(ctx context.Context, c *client.Client, step channelStep, preview apitype.ChannelPreview, o client.PutOptions) (apitype.Applied, error) {
-	if preview.Version > 0 {
-		o.IfMatch = apitype.ChannelETag(preview.Index, preview.Version)
-	}
-
 	var applied apitype.Applied
 	err := retryTemporary(ctx, func() (err error) {
-		applied, err = c.PutChannel(ctx, step.name, step.declared.Canonical(), o)
+		applied, err = c.PutPreviewed(ctx, step.name, step.declared.Canonical(), preview, o)
 		return err
 	})
-	if !client.ChangedMeanwhile(err) {
-		return applied, err
-	}
-
-	// The other change may be our own, from an attempt whose response was lost.
-	same, compareErr := c.UnchangedChannels(ctx, []json.RawMessage{step.declared.Canonical()})
-	if compareErr != nil || len(same) == 0 {
+	if client.ChangedMeanwhile(err) {
 		return applied, fmt.Errorf("it has changed since the comparison, so run the command again: %w", err)
 	}
-	same[0].Changed = preview.Changed
-	return same[0], nil
+	return applied, err
 }

@@ -94,6 +94,27 @@ func TestApplyChangesOnlyTheVersionThatItHasShown(t *testing.T) {
 	}
 }
 
+func TestApplyDoesNotReplaceAChannelThatWasCreatedAfterItsPreview(t *testing.T) {
+	f := newFake(t, map[string]string{
+		"PUT /v1/channels/c?dry_run=1": `{"name":"c","changed":true}`,
+		"PUT /v1/channels/c":           "412 " + apitype.KindPrecondition,
+		"POST /v1/channels/compare":    `{"unchanged":[]}`,
+	})
+	conditions := make(chan string, 10)
+	front := serving(t, func(w http.ResponseWriter, r *http.Request) {
+		if condition := r.Header.Get("If-None-Match"); condition != "" {
+			conditions <- condition
+		}
+		f.Config.Handler.ServeHTTP(w, r)
+	})
+
+	code, _, errs := cli(t, front, onlyChannelC, "channel", "apply", "-f", "-")
+	require.Equal(t, exitFailed, code, errs)
+	require.Contains(t, errs, "it has changed since the comparison")
+	require.Len(t, conditions, 1)
+	require.Equal(t, "*", <-conditions)
+}
+
 func TestAnEmptyVariableIsAnError(t *testing.T) {
 	for _, verb := range []string{"apply", "diff", "test"} {
 		code, _, errs := cli(t, newFake(t, nil), onlyChannelC, "channel", verb, "-f", "-", "--var", "CLINIC=")

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"fmt"
 	"strings"
 
 	"penstock/client/apitype"
@@ -14,43 +13,6 @@ const discardNotice = "--discard also drops the events that arrive in the meanti
 
 func sourceNames(c spec.Channel) []string {
 	return mapSlice(c.Sources, func(s spec.Source) string { return s.Name })
-}
-
-// removedSources includes a renamed source, because sources are matched by name.
-func removedSources(channel apitype.ChannelPreview) []string {
-	var names []string
-	for _, change := range channel.Changes {
-		rest, isSource := strings.CutPrefix(change.Path, "sources[")
-		name, field, _ := strings.Cut(rest, "]")
-		if isSource && field == "" && len(change.To) == 0 {
-			names = append(names, name)
-		}
-	}
-	return names
-}
-
-// sourcesAtRisk explains why the removal of sources needs a flag.
-func sourcesAtRisk(names []string) string {
-	return fmt.Sprintf("would lose %s (%s), which can drop a replication slot with changes that were not read yet",
-		humanize.Count(len(names), "source"), strings.Join(names, ", "))
-}
-
-// checkSourceRemovals returns an error for each channel that would lose sources, whether it is changed or pruned.
-func checkSourceRemovals(diff *channelsDiff) []error {
-	var errs []error
-	check := func(channel string, removed []string) {
-		if len(removed) > 0 {
-			errs = append(errs, fmt.Errorf("channel %q %s; if that is intended, pass --remove-sources", channel, sourcesAtRisk(removed)))
-		}
-	}
-
-	for _, channel := range diff.Channels {
-		check(channel.Name, removedSources(channel))
-	}
-	for _, channel := range diff.Undeclared {
-		check(channel.Name, channel.Sources)
-	}
-	return errs
 }
 
 // describeSources returns a line of a question for each source that would be deleted with its channel.

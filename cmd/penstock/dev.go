@@ -24,6 +24,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/cluster/gossip"
 	"penstock/internal/spec"
+	"penstock/internal/spec/review"
 	"penstock/internal/tool/demo"
 	"penstock/node"
 	"penstock/node/config"
@@ -461,7 +462,7 @@ func putSample(ctx context.Context, c *client.Client, name string, declared json
 		if err != nil {
 			return err
 		}
-		if len(removedSources(preview)) > 0 {
+		if len(review.RemovedSources(preview)) > 0 {
 			return errHasSources
 		}
 

@@ -11,6 +11,7 @@ import (
 
 	"penstock/client"
 	"penstock/internal/loop"
+	"penstock/internal/spec/review"
 )
 
 const (
@@ -152,8 +153,8 @@ func (s *devSpec) apply(ctx context.Context, c *client.Client) error {
 		if preview.Rejected != "" {
 			return s.locate(&channelError{preview.Name, errors.New(preview.Rejected + "; to drop them, restart `penstock dev` with --discard")})
 		}
-		if removed := removedSources(preview); len(removed) > 0 && !s.removeSources {
-			err := fmt.Errorf("the channel %s; if that is intended, restart `penstock dev` with --remove-sources", sourcesAtRisk(removed))
+		if refusals := review.SourceRefusals(review.RemovedSources(preview)); len(refusals) > 0 && !s.removeSources {
+			err := fmt.Errorf("the channel %s; if that is intended, restart `penstock dev` with --remove-sources", refusals[0].Text)
 			return s.locate(&channelError{preview.Name, err})
 		}
 	}
