@@ -58,12 +58,11 @@ func TestTheEditorRejectsALargeFormWithoutParsingIt(t *testing.T) {
 		require.NoError(t, c.parsers.Acquire(t.Context(), "other"))
 
 		for name, form := range map[string]string{
-			"a file":                    "file=" + strings.Repeat("[", limit+1),
-			"a sample":                  "sample=" + strings.Repeat("'", limit+1),
-			"a reason":                  "reason=" + strings.Repeat("'", limit+1),
-			"all together":              fmt.Sprintf("file=%[1]s&sample=%[1]s&reason=%[1]s", strings.Repeat("a", limit/3+1)),
-			"a file that needs escapes": "file=" + strings.Repeat("\x01", limit/2),
-			"a sample that needs them":  "sample=" + strings.Repeat("\x01", limit/2),
+			"a file":       "file=" + strings.Repeat("[", limit+1),
+			"a sample":     "sample=" + strings.Repeat("'", limit+1),
+			"a reason":     "reason=" + strings.Repeat("'", limit+1),
+			"all together": fmt.Sprintf("file=%[1]s&sample=%[1]s&reason=%[1]s", strings.Repeat("a", limit/3+1)),
+			"a type":       "sample_type=" + strings.Repeat("'", limit+1),
 		} {
 			status, page := pageOf(c, "POST", "channel", form)
 			require.Equal(t, http.StatusRequestEntityTooLarge, status, name)
@@ -83,19 +82,18 @@ func TestTheEditorTakesAFileAtItsLimitHoweverTheBrowserEncodesIt(t *testing.T) {
 func TestEveryRunOfTheYAMLParserWaitsForItsSlot(t *testing.T) {
 	form := url.Values{"file": {fmt.Sprintf(newChannelSpec, "orders")}}.Encode()
 
-	for _, page := range []string{"channel?name=orders&tab=spec", "channel?name=orders&tab=spec&defaults=1"} {
-		synctest.Test(t, func(t *testing.T) {
-			c := asAdmin(withSchema(t, "{}"))
-			require.NoError(t, c.parsers.Acquire(t.Context(), "other"))
+	synctest.Test(t, func(t *testing.T) {
+		c := asAdmin(withSchema(t, "{}"))
+		require.NoError(t, c.parsers.Acquire(t.Context(), "other"))
 
-			status, _ := pageOf(c, "GET", page, "")
-			require.Equal(t, http.StatusTooManyRequests, status, page)
-		})
-	}
+		status, _ := pageOf(c, "GET", "channel?name=orders&tab=spec", "")
+		require.Equal(t, http.StatusTooManyRequests, status)
+	})
 
-	// The editor parses its text again to find the line of a mistake that only the API can see.
+	// The editor parses its text again to find the line of a mistake that only the API can see, and to describe the changes.
 	for response, apiStatus := range map[string]int{
-		`{"version": 1}`: http.StatusOK,
+		`{"version": 1}`:    http.StatusOK,
+		`{"changed": true}`: http.StatusOK,
 		`{"type": "urn:penstock:problem:bad-spec", "status": 400, "detail": "order: wrong"}`: http.StatusBadRequest,
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -51,51 +51,65 @@ func (v *visit) outputsOf(channel string, req apitype.PreviewRequest) (out outpu
 	return out
 }
 
-// tryTransforms runs the transforms of a valid spec on the editor's sample, or else on recent events. It returns nil if the
-// spec has none.
-func (v *visit) tryTransforms(e *editor, body json.RawMessage) *outputs {
-	req := apitype.PreviewRequest{Emitters: transformingEmitters(body)}
-	const askForSample = "No recent events match these emitters. Enter sample data to see what they would send."
+// tryEmitters shows what the emitters of a valid spec would do with the editor's sample, or else what their transforms build
+// from recent events. It returns nil if every emitter sends every event as it is.
+func (v *visit) tryEmitters(e *editor, body json.RawMessage) *outputs {
+	const askForSample = "Enter a sample event to see what the emitters would send."
 
-	switch sample := strings.TrimSpace(e.Sample); {
-	case len(req.Emitters) == 0:
+	req := apitype.PreviewRequest{Emitters: emittersToPreview(body, func(e *spec.Emitter) bool {
+		return e.Transforms() || len(e.Types) > 0 || e.Filter != ""
+	})}
+	if len(req.Emitters) == 0 {
 		return nil
-	case sample == "" && e.Name == "":
-		return &outputs{Note: askForSample}
-	case sample == "":
-	case !json.Valid([]byte(sample)):
+	}
+
+	data, eventType := strings.TrimSpace(e.Sample), strings.TrimSpace(e.SampleType)
+	switch {
+	case data == "" && eventType == "":
+		req.Emitters = transformingEmitters(body)
+		if e.Name == "" || len(req.Emitters) == 0 {
+			return &outputs{Note: askForSample}
+		}
+	case data != "" && !json.Valid([]byte(data)):
 		return &outputs{Note: "The sample data is not JSON."}
 	default:
-		req.Sample = &apitype.Sample{Data: json.RawMessage(sample)}
+		req.Sample = &apitype.Sample{Type: eventType, Data: json.RawMessage(cmp.Or(data, "{}"))}
 	}
 
 	out := v.outputsOf(e.Preview.Name, req)
 	if len(out.All) == 0 && out.Note == "" {
-		out.Note = askForSample
+		out.Note = "No recent events match these emitters. " + askForSample
 	}
 	return &out
 }
 
 // transformingEmitters returns the emitters of a valid spec that have a transform.
-func transformingEmitters(channel json.RawMessage) (all []apitype.PreviewEmitter) {
+func transformingEmitters(channel json.RawMessage) []apitype.PreviewEmitter {
+	return emittersToPreview(channel, (*spec.Emitter).Transforms)
+}
+
+func emittersToPreview(channel json.RawMessage, include func(*spec.Emitter) bool) (all []apitype.PreviewEmitter) {
 	var declared struct{ Emitters []spec.Emitter }
 	if json.Unmarshal(channel, &declared) != nil {
 		return nil
 	}
 
 	for _, e := range declared.Emitters {
-		if t := e.Transformation(); !t.Empty() {
-			all = append(all, apitype.PreviewEmitter{
-				Name:        e.Name,
-				Types:       e.Types,
-				Filter:      e.Filter,
-				Transform:   t.Data,
-				ContentType: t.ContentType,
-				Path:        t.Path,
-				HeaderFrom:  t.Headers,
-				DeliverAt:   t.DeliverAt,
-			})
+		if !include(&e) {
+			continue
 		}
+
+		t := e.Transformation()
+		all = append(all, apitype.PreviewEmitter{
+			Name:        e.Name,
+			Types:       e.Types,
+			Filter:      e.Filter,
+			Transform:   t.Data,
+			ContentType: t.ContentType,
+			Path:        t.Path,
+			HeaderFrom:  t.Headers,
+			DeliverAt:   t.DeliverAt,
+		})
 	}
 	return all
 }

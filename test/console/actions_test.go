@@ -238,7 +238,7 @@ func (s *story) editSpec(t *testing.T) {
 
 	b.open(s.home + "channel?name=orders&tab=spec")
 	edit("concurrency: 7", "concurrency: 7\n        transform: '{\"shown\": event.type.upperAscii()}'")
-	b.shows("Transform output", `"ORDER.CREATED"`)
+	b.shows("What the emitters would send", `"ORDER.CREATED"`)
 	b.checkAccessibility("outputs")
 	b.fill("[name=sample]", "{}")
 	b.click("main", "Preview changes")
