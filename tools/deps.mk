@@ -62,7 +62,7 @@ plugin-deps:
 console-deps:
 	@command -v chromium >/dev/null || $(APT_INSTALL) chromium
 	@$(APT_INSTALL) fonts-inter fonts-jetbrains-mono
-	@$(INSTALL) axe-core nginx
+	@$(INSTALL) axe-core nginx oidc-provider
 
 # One SQS client for each dialect: Debian's boto3 speaks Query, and the pinned one JSON.
 queue-deps:

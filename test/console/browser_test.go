@@ -13,7 +13,9 @@ import (
 	cdpbrowser "github.com/chromedp/cdproto/browser"
 	"github.com/chromedp/cdproto/emulation"
 	"github.com/chromedp/cdproto/input"
+	"github.com/chromedp/cdproto/network"
 	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/testkit/wait"
@@ -205,6 +207,33 @@ func (b *browser) loads(cause func()) {
 	cause()
 	b.until(`document.readyState === "complete" && !document.querySelector(".sending") &&
 		(!document.querySelector("main").firstElementChild.former || document.querySelector("#refusal b"))`)
+}
+
+// back presses the browser's Back button. It waits without the load event, which a page from the browser's memory lacks.
+func (b *browser) back() {
+	b.t.Helper()
+	from := eval[string](b, "setTimeout(() => history.back()), location.href")
+	b.until(fmt.Sprintf(`location.href !== %q && document.readyState === "complete"`, from))
+}
+
+// forgetSession deletes the cookies, as the browser does when they expire.
+func (b *browser) forgetSession() {
+	_, err := chromedp.Call(b.ctx, network.ClearBrowserCookies, struct{}{})
+	require.NoError(b.t, err)
+}
+
+// tabTo presses Tab until the element whose text begins with the label has the focus.
+func (b *browser) tabTo(label string) {
+	b.t.Helper()
+	const maxStops = 100
+
+	for range maxStops {
+		b.do(chromedp.KeyEvent(kb.Tab))
+		if eval[bool](b, fmt.Sprintf("document.activeElement.innerText.trim().startsWith(%q)", label)) {
+			return
+		}
+	}
+	require.FailNow(b.t, "the keyboard does not reach "+label)
 }
 
 // typeInto replaces the text of a field, as a person would.

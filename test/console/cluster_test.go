@@ -77,20 +77,38 @@ type cluster struct {
 }
 
 func startCluster(t testing.TB) *cluster {
-	c := &cluster{t: t, dir: t.TempDir(), issuer: testissuer.Start(t), proxy: launch.FreeAddr(t)}
+	c := newCluster(t)
+	c.issuer = testissuer.Start(t)
+	c.start(provider{c.issuer.URL, c.issuer.CAFile, c.issuer.ClientSecret()})
+	return c
+}
+
+func newCluster(t testing.TB) *cluster {
+	return &cluster{t: t, dir: t.TempDir(), proxy: launch.FreeAddr(t)}
+}
+
+// provider is what the nodes need to know of an identity provider.
+type provider struct{ url, caFile, secret string }
+
+// consoleURL is the console's address behind the proxy.
+func (c *cluster) consoleURL() string { return "http://" + c.proxy + prefix + "/console" }
+
+func (c *cluster) start(p provider) {
+	t := c.t
 	tokens := c.write("tokens.yaml", fmt.Sprintf(`tokens:
   - {name: ada, hash: "sha256:%x", allow: [admin, operator, "producer:*", "consumer:*"]}
   - {name: vera, hash: "sha256:%x", allow: [viewer]}
 oidc:
   - {match: {groups: on-call}, allow: [operator]}
+  - {match: {groups: platform}, allow: [admin]}
 `, sha256.Sum256([]byte(rootToken)), sha256.Sum256([]byte(viewerToken))))
 	t.Setenv("PENSTOCK_CLUSTER_HEARTBEAT", "2s") // a busy browser must not cause an election
 	self, err := os.Executable()
 	require.NoError(t, err)
 	settings := fmt.Sprintf(`plugins: {executables: ["bank=%s"]}
 auth: {tokens: "${file:%s}", issuer: %q, issuer_ca: %q, audience: %s, name_claim: email}
-console: {url: "http://%s%s/console", client_secret: "${file:%s}"}
-`, self, tokens, c.issuer.URL, c.issuer.CAFile, testissuer.Audience, c.proxy, prefix, c.write("secret", c.issuer.ClientSecret()))
+console: {url: %q, client_secret: "${file:%s}"}
+`, self, tokens, p.url, p.caFile, testissuer.Audience, c.consoleURL(), c.write("secret", p.secret))
 
 	c.Cluster = testcluster.Start(t, testcluster.Options{
 		Name:     "shop-eu",
@@ -99,7 +117,6 @@ console: {url: "http://%s%s/console", client_secret: "${file:%s}"}
 		Token:    rootToken,
 	})
 	c.api = c.Client()
-	return c
 }
 
 func (c *cluster) write(name, text string) (path string) {

@@ -26,8 +26,8 @@ type desk struct {
 	requests map[string]int // by channel
 }
 
-func openDesk(t *testing.T) *desk {
-	d := &desk{shop: &shop{cluster: startCluster(t)}, b: startBrowser(t), statuses: map[string]int{}, requests: map[string]int{}}
+func openDesk(t *testing.T, c *cluster) *desk {
+	d := &desk{shop: &shop{cluster: c}, b: startBrowser(t), statuses: map[string]int{}, requests: map[string]int{}}
 	destination := httptest.NewServer(http.HandlerFunc(d.receive))
 	t.Cleanup(destination.Close)
 

@@ -17,7 +17,7 @@ import (
 
 func TestAButtonIsOfferedOnlyIfItWorksAndSaysWhatHasHappened(t *testing.T) {
 	systems.Only(t)
-	d := openDesk(t)
+	d := openDesk(t, startCluster(t))
 
 	d.b.run("an event that isn't due is scheduled, and its copy can be cancelled", d.scheduled)
 	d.b.run("an event in a queue is queued", d.queued)
