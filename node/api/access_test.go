@@ -45,6 +45,10 @@ func (tr *trail) take() []string {
 	return out
 }
 
+func (tr *trail) DoLong(ctx context.Context, action audit.Action, do func() (string, string)) error {
+	return tr.Do(ctx, action, func([16]byte) (string, string) { return do() })
+}
+
 func (tr *trail) Do(_ context.Context, action audit.Action, do func([16]byte) (string, string)) error {
 	if tr.fail != nil {
 		return tr.fail

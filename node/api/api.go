@@ -76,6 +76,7 @@ type Cluster interface {
 // Auditor records operators' actions. See audit.Trail.
 type Auditor interface {
 	Do(ctx context.Context, action audit.Action, do func(intent [16]byte) (result, detail string)) error
+	DoLong(ctx context.Context, action audit.Action, do func() (result, detail string)) error
 	Reject(ctx context.Context, action audit.Action, why string)
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"penstock/client/apitype"
+	"penstock/fsm"
 	"penstock/node/storage/backup"
 	"penstock/node/storage/backup/archive"
 	"penstock/node/storage/backup/chain"
@@ -20,10 +21,13 @@ type Backups interface {
 	Take(ctx context.Context, trigger backup.Trigger, to backup.Destination) error
 }
 
-var errStopping = errors.New("the node is stopping")
+var (
+	errStopping     = errors.New("the node is stopping")
+	errDownloadLeft = errors.New("the download was cancelled, or its connection was lost")
+)
 
-// backup streams a backup. Its audit record is complete before the first byte is sent, because even a partial
-// backup reveals data, and because a stream may outlast an open intent.
+// backup streams a backup. Its audit record begins before the first byte is sent, because even a partial backup reveals
+// data. The record is a success only once the last byte is sent, because the status takes it for proof of a backup.
 // A node with backup.encrypt_to encrypts it, because its operator expects that of every backup.
 func (a clusterAPI) backup(w http.ResponseWriter, r *http.Request) {
 	action := actionOf(r, "cluster.backup", r.URL.Query().Get("reason"), a.deps.NodeID)
@@ -41,17 +45,22 @@ func (a clusterAPI) backup(w http.ResponseWriter, r *http.Request) {
 		auditCtx, cancel := a.requestContext(r)
 		defer cancel()
 
-		detail := fmt.Sprintf("download started: index %d, state hash %s", h.Index, h.StateHash)
-		if prob = a.audited(auditCtx, action, detail, func() *problem { return nil }); prob != nil {
-			return errors.New(prob.Detail)
-		}
+		var sendErr error
+		auditErr := a.deps.Audit.DoLong(auditCtx, action, func() (result, detail string) {
+			started = true
+			sendErr = a.sendBackup(ctx, w, h, write)
 
-		started = true
-		w.Header().Set("Content-Type", "application/octet-stream")
-		w.Header().Set("Content-Disposition", fmt.Sprintf("attachment; filename=%q", backup.FileName(h)+a.deps.BackupRecipients.Extension()))
-		w.Header().Set("Cache-Control", "no-store")
-		defer interruptWrites(ctx, w)()
-		return a.deps.BackupRecipients.Write(w, write)
+			contents := fmt.Sprintf("index %d, state hash %s", h.Index, h.StateHash)
+			if sendErr != nil {
+				return fsm.AuditFailure, fmt.Sprintf("download cut off: %s: %v", contents, sendErr)
+			}
+			return fsm.AuditSuccess, "download complete: " + contents
+		})
+		if auditErr != nil {
+			prob = a.actionProblem(auditErr)
+			return auditErr
+		}
+		return sendErr
 	})
 
 	switch {
@@ -64,6 +73,29 @@ func (a clusterAPI) backup(w http.ResponseWriter, r *http.Request) {
 	default: // 503 makes the client try the next node
 		newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "cannot take a backup", err.Error()).notCommitted().write(w)
 	}
+}
+
+// sendBackup writes the response, and returns nil only if the connection has taken all of it.
+func (a clusterAPI) sendBackup(ctx context.Context, w http.ResponseWriter, h archive.Header, write func(io.Writer) error) error {
+	w.Header().Set("Content-Type", "application/octet-stream")
+	w.Header().Set("Content-Disposition", fmt.Sprintf("attachment; filename=%q", backup.FileName(h)+a.deps.BackupRecipients.Extension()))
+	w.Header().Set("Cache-Control", "no-store")
+
+	defer interruptWrites(ctx, w)()
+	err := a.deps.BackupRecipients.Write(w, write)
+	if err == nil {
+		err = http.NewResponseController(w).Flush()
+	}
+	if err == nil {
+		return nil
+	}
+
+	// The node gives a cause when it aborts a backup, so a plain cancellation comes from the client.
+	cause := context.Cause(ctx)
+	if errors.Is(cause, context.Canceled) {
+		return errDownloadLeft
+	}
+	return cmp.Or(cause, err)
 }
 
 // startBackup requests a full backup to the bucket. It only writes an audit record, which the leader takes as the request.

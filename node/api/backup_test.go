@@ -3,12 +3,14 @@ package api
 import (
 	"context"
 	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/fsm"
 	"penstock/node/access"
 	"penstock/node/audit"
 	"penstock/node/storage/backup"
@@ -46,7 +48,7 @@ func TestBackupNeedsTheConsumerRoleOnEveryChannel(t *testing.T) {
 
 type failingTrail struct{ Auditor }
 
-func (failingTrail) Do(context.Context, audit.Action, func([16]byte) (string, string)) error {
+func (failingTrail) DoLong(context.Context, audit.Action, func() (string, string)) error {
 	return audit.ErrNoIntent
 }
 
@@ -56,4 +58,35 @@ func TestBackupSendsNothingWithoutAnAuditRecord(t *testing.T) {
 	a := s.call("POST", "/v1/cluster/backup", "", "Authorization: Bearer "+tokens["all"])
 	require.GreaterOrEqual(t, a.code, 500)
 	require.NotContains(t, string(a.body), "all payloads")
+}
+
+type cutBackup struct{}
+
+func (cutBackup) Take(ctx context.Context, _ backup.Trigger, to backup.Destination) error {
+	return to(ctx, archive.Header{}, func(io.Writer) error { return io.ErrClosedPipe })
+}
+
+// resultTrail keeps the result of the last long action.
+type resultTrail struct {
+	Auditor
+	result string
+}
+
+func (tr *resultTrail) DoLong(_ context.Context, _ audit.Action, do func() (string, string)) error {
+	tr.result, _ = do()
+	return nil
+}
+
+func TestOnlyACompleteDownloadOfABackupIsAuditedAsASuccess(t *testing.T) {
+	s, tokens, _ := guarded(t)
+	trail := new(resultTrail)
+	s.api.deps.Audit = trail
+	download := func() { s.call("POST", "/v1/cluster/backup", "", "Authorization: Bearer "+tokens["all"]) }
+
+	download()
+	require.Equal(t, fsm.AuditSuccess, trail.result)
+
+	s.api.deps.Backups = cutBackup{}
+	require.PanicsWithValue(t, http.ErrAbortHandler, download)
+	require.Equal(t, fsm.AuditFailure, trail.result)
 }

@@ -93,6 +93,50 @@ func (t *Trail) Do(ctx context.Context, action Action, do func(intent [16]byte) 
 	return nil
 }
 
+// longAction is how long the intent of DoLong stays open. An older one would look like an action whose node has died.
+const longAction = time.Minute
+
+// DoLong is Do for an action that may take hours, such as a download. If it outlasts longAction, its record is closed as
+// unknown, and a second record has the result. The action must not be routine.
+func (t *Trail) DoLong(ctx context.Context, action Action, do func() (result, detail string)) error {
+	id, err := t.commitIntent(ctx, action, "")
+	if errors.Is(err, ErrQuota) {
+		t.Reject(ctx, action, ErrQuota.Error())
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrNoIntent, err)
+	}
+
+	overdue := time.AfterFunc(longAction, func() {
+		t.commitOutcome(ctx, id, fsm.AuditUnknown, "it was still running after a minute, so its result gets a record of its own")
+	})
+
+	result, detail := fsm.AuditUnknown, "the action did not return" // recorded if do panics
+	defer func() {
+		if overdue.Stop() {
+			t.commitOutcome(ctx, id, result, detail)
+		} else {
+			t.recordEnded(ctx, action, result, detail)
+		}
+	}()
+	result, detail = do()
+	return nil
+}
+
+// recordEnded writes a whole record, in the node's own name, for an action that has ended.
+func (t *Trail) recordEnded(ctx context.Context, action Action, result, detail string) {
+	ctx, cancel := detach(ctx)
+	defer cancel()
+
+	id, err := t.commitIntent(ctx, action, "")
+	if err != nil {
+		t.log.Warn("cannot record the result of an action", "action", action.Name, "actor", action.Actor,
+			"result", result, "detail", detail, "error", err)
+		return
+	}
+	t.commitOutcome(ctx, id, result, detail)
+}
+
 // summarize logs a routine action that has had no intent. Like rejections, such actions share one record with their count.
 func (t *Trail) summarize(ctx context.Context, action Action, result, detail string) {
 	t.log.Info("routine action ended without an audit record", "action", action.Name, "actor", action.Actor,
@@ -104,16 +148,8 @@ func (t *Trail) summarize(ctx context.Context, action Action, result, detail str
 	}
 
 	action.Routine = false
-	ctx, cancel := detach(ctx)
-	defer cancel()
-	id, err := t.commitIntent(ctx, action, "")
-	if err != nil {
-		t.log.Warn("cannot record the count of routine actions", "action", action.Name, "actor", action.Actor, "error", err)
-		return
-	}
-
 	detail += fmt.Sprintf(" (routine; %d more of this actor and action since the last record are only in the log of this node)", skipped)
-	t.commitOutcome(ctx, id, result, strings.TrimSpace(detail))
+	t.recordEnded(ctx, action, result, strings.TrimSpace(detail))
 }
 
 // Reject records an action that was rejected before it started. Repeated rejections share one record with their count.

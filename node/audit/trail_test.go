@@ -220,3 +220,26 @@ func TestTheLogLineOfAChangeHasNoPathOfAWebhook(t *testing.T) {
 	require.Contains(t, log.String(), "chat.example")
 	require.NotContains(t, log.String(), "hush")
 }
+
+func TestALongActionIsNoSuccessUntilItHasEndedAndLeavesNoIntentOpen(t *testing.T) {
+	for takes, want := range map[time.Duration][]string{
+		time.Second: {fsm.AuditSuccess},
+		time.Hour:   {fsm.AuditUnknown, fsm.AuditSuccess},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := testbed.New(t)
+			require.NoError(t, newTrail(b).DoLong(t.Context(), Action{Actor: "ada", Name: "cluster.backup"}, func() (string, string) {
+				synctest.Sleep(takes)
+				require.Equal(t, takes < longAction, newest(b).Open)
+				require.NotEqual(t, fsm.AuditSuccess, newest(b).Result)
+				return fsm.AuditSuccess, ""
+			}))
+
+			var results []string
+			for _, r := range b.Machine.Audit(fsm.AuditQuery{}) {
+				results = append(results, r.Result)
+			}
+			require.Equal(t, want, results)
+		})
+	}
+}

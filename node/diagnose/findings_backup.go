@@ -60,7 +60,7 @@ func (v *view) backups() (b apitype.Backup) {
 		Action: "cluster.backup",
 		Newest: true,
 		Limit:  1,
-		Match:  v.mayHaveSucceeded,
+		Match:  isCompleteBackup,
 	})
 	for _, r := range requested {
 		if at := time.Unix(0, r.At); at.After(b.Newest) {
@@ -73,18 +73,9 @@ func (v *view) backups() (b apitype.Backup) {
 	return b
 }
 
-// mayHaveSucceeded reports whether the record is of a backup download from before its node last started. The record is
-// written when a download begins, so for later downloads the node's own report is more reliable.
-func (v *view) mayHaveSucceeded(r *fsm.AuditRecord) bool {
-	if r.Result != fsm.AuditSuccess || len(r.Targets) == 0 {
-		return false
-	}
-	for node, report := range v.reports {
-		if v.nameOf(node) == r.Targets[0] {
-			return time.Unix(0, r.At).Before(v.now.Add(-report.Uptime))
-		}
-	}
-	return true
+// isCompleteBackup reports whether the record of a download says that a node has sent all of it.
+func isCompleteBackup(r *fsm.AuditRecord) bool {
+	return r.Result == fsm.AuditSuccess && len(r.Targets) > 0
 }
 
 func (v *view) backupFindings(b apitype.Backup, channels int) (all []apitype.Finding) {
@@ -92,7 +83,7 @@ func (v *view) backupFindings(b apitype.Backup, channels int) (all []apitype.Fin
 	for _, node := range slices.Sorted(maps.Keys(v.reports)) {
 		r := v.reports[node].Backup
 		unwanted = unwanted || r.Unwanted
-		if f, ok := v.failedBackupFinding(v.nameOf(node), r); ok && len(all) == 0 {
+		if f, ok := v.failedBackupFinding(v.nameOf(node), r, b.Newest); ok && len(all) == 0 {
 			all = append(all, f)
 		}
 	}
@@ -131,9 +122,12 @@ func (v *view) backupFindings(b apitype.Backup, channels int) (all []apitype.Fin
 	return all
 }
 
-func (v *view) failedBackupFinding(node string, r backupReport) (apitype.Finding, bool) {
+// failedBackupFinding reports a node's failed backup, unless any node has taken a good one since. newest is the time of the
+// newest good one.
+func (v *view) failedBackupFinding(node string, r backupReport, newest time.Time) (apitype.Finding, bool) {
 	failure := r.Failures[backup.Requested]
-	if v.now.Sub(failure.At) > failedRequestLasts {
+	superseded := !newest.Round(time.Second).Before(failure.At) // reports have whole seconds
+	if superseded || v.now.Sub(failure.At) > failedRequestLasts {
 		return apitype.Finding{}, false
 	}
 
