@@ -173,7 +173,7 @@ func (c *Credentials) nodeConfig(verify func(tls.ConnectionState) error) *tls.Co
 	}
 }
 
-// httpConfig returns the configuration for one handshake, which sets in.chains.
+// httpConfig returns the configuration for one handshake, which sets in.chains and in.browser.
 func (c *Credentials) httpConfig(in *incoming) *tls.Config {
 	cfg := &tls.Config{
 		MinVersion:             tls.VersionTLS12,
@@ -185,6 +185,11 @@ func (c *Credentials) httpConfig(in *incoming) *tls.Config {
 			tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
 			tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 		},
+	}
+
+	cfg.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		in.browser = looksLikeBrowser(hello)
+		return nil, nil
 	}
 
 	if len(c.clientCAs) > 0 {

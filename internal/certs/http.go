@@ -116,7 +116,8 @@ func (l *httpListener) handshake(conn net.Conn) (net.Conn, error) {
 
 	in := &incoming{Conn: conn, own: l.port.Current()}
 	ready, err := l.port.accept(in, in.own.httpConfig(in), time.Now().Add(l.server.ReadHeaderTimeout))
-	if failed := l.port.failed.Load(); failed != nil && err != nil && !errors.Is(err, errNoFirstByte) {
+	counts := err != nil && !errors.Is(err, errNoFirstByte) && !in.browser
+	if failed := l.port.failed.Load(); failed != nil && counts {
 		(*failed)(conn.RemoteAddr().String())
 	}
 

@@ -27,6 +27,8 @@ type incoming struct {
 	own    *Credentials // the credentials used in the handshake; set on the HTTP port only
 
 	chains [][]*x509.Certificate // the verified chains of an HTTP client's certificate
+
+	browser bool // the hello of an HTTP client looks like that of a web browser
 }
 
 func (c *incoming) Read(p []byte) (int, error) {

@@ -64,7 +64,8 @@ func (p *Port) Current() *Credentials { return p.store.Current() }
 func (p *Port) Plaintext() uint64 { return p.plaintext.Load() }
 
 // OnFailedHandshake makes Serve call f with the address of each client whose handshake fails, or who sends plaintext
-// that the mode rejects. A client that sends nothing, such as a health check, does not count. f must not block.
+// that the mode rejects. A client that sends nothing, such as a health check, does not count. Nor does a web
+// browser, whose handshakes keep failing after its user has accepted a certificate warning. f must not block.
 func (p *Port) OnFailedHandshake(f func(remote string)) { p.failed.Store(&f) }
 
 var errNoFirstByte = errors.New("read the first byte")
