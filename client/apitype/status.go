@@ -168,6 +168,10 @@ type Totals struct {
 
 // Rates describe a span of time. Where a field is named Recent, that is the last 15 seconds.
 type Rates struct {
+	// Unknown means that the responding node has no recent measurement, because it has just started or has lost its majority.
+	// The rates per second are then 0, although events may be flowing.
+	Unknown bool `json:"unknown,omitempty"`
+
 	// These are per second. Failed counts the deliveries that became dead letters or poison, or were lost.
 	Accepted  float64 `json:"accepted"`
 	Delivered float64 `json:"delivered"`
@@ -218,7 +222,8 @@ type History struct {
 	Silent []string `json:"silent,omitempty"`
 }
 
-// Point describes the step that begins at At.
+// Point describes the step that begins at At. Its rates are averages over the whole step, in which a time that no node has
+// watched counts as idle.
 type Point struct {
 	At time.Time `json:"at"`
 	Rates

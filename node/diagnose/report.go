@@ -134,7 +134,7 @@ func (s *Service) History(ctx context.Context, series history.Series, span histo
 		From:   from,
 		To:     now,
 		Step:   apitype.Duration(span.Step),
-		Points: history.Merge(from, now, views...),
+		Points: history.Merge(from, now, span.Step, views...),
 		Silent: silentOf(s.deps.Cluster.Members(), responses),
 	}
 	out.AcceptedEvents, out.RejectedRequests = history.Totals(from, views...)

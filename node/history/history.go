@@ -94,6 +94,7 @@ func (f Figures) WithTimes(g Figures) Figures {
 // Rates converts figures that cover the given number of seconds into rates.
 func (f Figures) Rates(seconds float64) apitype.Rates {
 	r := apitype.Rates{
+		Unknown:       seconds == 0,
 		Pending:       float64(f.Pending),
 		OldestSeconds: rounded(float64(f.Oldest)),
 		P99Seconds:    rounded(float64(f.P99)),
@@ -230,19 +231,24 @@ func (r *Rings) Recent(now time.Time) (rows map[Series]Figures, seconds float64)
 // sampleTime is the time that a node may take for a sample.
 const sampleTime = time.Second
 
-// Merge combines the views of several nodes from a time on. The counts of a step are those of the node that has watched
-// it longest. A step is left out while some nodes may still take its first sample, because their times would show as 0.
-func Merge(from, now time.Time, views ...[]Step) []apitype.Point {
+// Merge combines the views of several nodes from a time on, whose steps have the given length. The counts of a step are those of
+// the node that has watched it longest. A step is left out while some nodes may still take its first sample, because their
+// times would show as 0.
+func Merge(from, now time.Time, length time.Duration, views ...[]Step) []apitype.Point {
+	sampledUntil := now.Add(-sampleTime).Truncate(Spans[0].Step)
+
 	steps := mergeSteps(views)
 	points := []apitype.Point{}
 	for _, step := range slices.SortedFunc(maps.Values(steps), func(a, b Step) int { return cmp.Compare(a.At, b.At) }) {
-		if at := time.Unix(step.At, 0).UTC(); !at.Before(from) && now.Sub(at) >= Spans[0].Step+sampleTime {
-			point := apitype.Point{At: at, Rates: step.Rates(float64(step.Watched))}
-			if step.Watched > 0 {
-				point.Rejected = rounded(float64(step.Rejected / step.Watched))
-			}
-			points = append(points, point)
+		at := time.Unix(step.At, 0).UTC()
+		if at.Before(from) || !at.Before(sampledUntil) {
+			continue
 		}
+
+		// Spread the counts over the whole step, even if only a part was watched. Otherwise the burst of retries after an
+		// outage would stand for the outage too, and the chart would show events that were never sent.
+		seconds := max(float64(step.Watched), min(length, sampledUntil.Sub(at)).Seconds())
+		points = append(points, apitype.Point{At: at, Rates: step.Rates(seconds), Rejected: rounded(float64(step.Rejected) / seconds)})
 	}
 	return points
 }

@@ -30,7 +30,7 @@ func TestEachRingHasTheSameRateAndForgetsWhatIsOlderThanItsSpan(t *testing.T) {
 	r := new(Rings)
 	watch(r, noon, 8*24*time.Hour, Figures{Delivered: 50, Pending: 7, Timed: 50, Seconds: 1, P99: 0.25})
 	for i, span := range Spans {
-		points := Merge(noon, noon.AddDate(1, 0, 0), r.Steps(i, crm))
+		points := Merge(noon, noon.AddDate(1, 0, 0), span.Step, r.Steps(i, crm))
 		require.Len(t, points, int(span.Length/span.Step), span.Name)
 		require.Equal(t, apitype.Rates{Delivered: 10, Pending: 7, MeanSeconds: 0.02, P99Seconds: 0.25}, points[1].Rates, span.Name)
 	}
@@ -43,8 +43,8 @@ func TestOtherNodesFillAGapAndOnlyTheOwnerKnowsTheTimes(t *testing.T) {
 	watch(other, noon.Add(3*time.Minute), time.Minute, Figures{})
 	busy := apitype.Rates{Delivered: 1, MeanSeconds: 0.2}
 	want := []apitype.Point{{At: noon, Rates: busy}, {At: noon.Add(time.Minute), Rates: busy}, {At: noon.Add(3 * time.Minute)}}
-	require.Equal(t, want, Merge(noon, noon.Add(time.Hour), owner.Steps(1, crm), other.Steps(1, crm)))
-	require.Equal(t, want, Merge(noon, noon.Add(time.Hour), other.Steps(1, crm), owner.Steps(1, crm)))
+	require.Equal(t, want, Merge(noon, noon.Add(time.Hour), time.Minute, owner.Steps(1, crm), other.Steps(1, crm)))
+	require.Equal(t, want, Merge(noon, noon.Add(time.Hour), time.Minute, other.Steps(1, crm), owner.Steps(1, crm)))
 }
 
 func TestASeriesThatDoesNotFitIsAGapAndNotIdle(t *testing.T) {
@@ -85,8 +85,8 @@ func TestTheFirstVersionOfTheFileStaysReadableAndDamageIsNoticed(t *testing.T) {
 func TestAChartDoesNotFallToZeroBeforeTheOwnerHasTakenItsSample(t *testing.T) {
 	waiting := Figures{Oldest: 30}
 	owner, other := []Step{{At: 5, Watched: 5, Figures: waiting}}, []Step{{At: 5, Watched: 5}, {At: 10, Watched: 5}}
-	require.Len(t, Merge(time.Time{}, time.UnixMilli(15_010), owner, other), 1)
-	points := Merge(time.Time{}, time.Unix(16, 0), append(owner, Step{At: 10, Watched: 5, Figures: waiting}), other)
+	require.Len(t, Merge(time.Time{}, time.UnixMilli(15_010), Spans[0].Step, owner, other), 1)
+	points := Merge(time.Time{}, time.Unix(16, 0), Spans[0].Step, append(owner, Step{At: 10, Watched: 5, Figures: waiting}), other)
 	require.Len(t, points, 2)
 	require.EqualValues(t, 30, points[1].OldestSeconds)
 }
@@ -101,5 +101,18 @@ func TestTotalsCountEventsOnceAndAddTheRejectionsOfAllNodes(t *testing.T) {
 	accepted, rejected := Totals(from, views...)
 	require.EqualValues(t, 7, accepted)
 	require.EqualValues(t, 5, rejected)
-	require.EqualValues(t, 1, Merge(from, from.Add(time.Minute), views...)[0].Rejected)
+	require.EqualValues(t, 1, Merge(from, from.Add(time.Minute), Spans[0].Step, views...)[0].Rejected)
+}
+
+func TestAnOutageIsADipAndTheBurstAfterItIsNotExtrapolated(t *testing.T) {
+	r := new(Rings)
+	watch(r, noon, time.Minute, Figures{Accepted: 100})
+	watch(r, noon.Add(110*time.Second), 5*time.Second, Figures{Accepted: 500})
+	now := watch(r, noon.Add(115*time.Second), 25*time.Second, Figures{Accepted: 100})
+
+	var rates []float64
+	for _, point := range Merge(noon, now.Add(2*time.Second), time.Minute, r.Steps(1, crm)) {
+		rates = append(rates, point.Accepted)
+	}
+	require.Equal(t, []float64{20, 10, 20}, rates, "a whole minute, the one with the outage, and an unfinished one")
 }
