@@ -6,7 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -41,10 +41,10 @@ type timekeeper struct {
 	*base
 	*clock.Clock
 
-	net      *network
-	saving   waitlock.Mutex // one writer of the file at a time
-	deviates atomic.Bool    // the wall clock is far from the others', which has been logged
-	adjusted loop.Signal    // fires after each comparison of the wall clocks
+	net       *network
+	saving    waitlock.Mutex // one writer of the file at a time
+	deviation deviation
+	adjusted  loop.Signal // fires after each comparison of the wall clocks
 }
 
 // Now returns the cluster's time. On the leader, that is the stamp a new entry would get. Other nodes return their copy of
@@ -263,11 +263,41 @@ func (k *timekeeper) adjust() {
 		k.metrics.timeOffset.Set(cal.CurrentTime(now).Sub(time.Unix(0, median)).Seconds())
 	}
 
-	far := off.Abs() > clockAlarm
-	wasFar := k.deviates.Swap(far)
-	if far && !wasFar {
+	if k.deviation.note(off.Abs() > clockAlarm, time.Now()) {
 		k.logger.Error("this node's wall clock deviates from the others'", "by", off.Round(time.Millisecond).String())
 	}
+}
+
+// deviation tracks for how long this node's wall clock has seemed far from the others'. A report is dated by its arrival, so
+// after this process was paused, those that have waited in a socket make the others look late until they are replaced.
+// The zero value is ready, and safe for concurrent use.
+type deviation struct {
+	mu          sync.Mutex
+	since, last time.Time // of an unbroken series of comparisons that were far off
+	logged      bool
+}
+
+// note records a comparison. It returns true once for each deviation, when that has outlasted the reports that first showed it.
+func (d *deviation) note(far bool, now time.Time) (isDue bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	if !far {
+		d.last, d.logged = time.Time{}, false
+		return false
+	}
+
+	// A gap may be another pause, so it begins a new series.
+	if now.Sub(d.last) > reportFresh {
+		d.since = now
+	}
+	d.last = now
+
+	if d.logged || now.Sub(d.since) <= reportFresh {
+		return false
+	}
+	d.logged = true
+	return true
 }
 
 // steeringTargets converts wall clocks to the cluster's time. It returns none while the calendar is unconfirmed, because the

@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"bytes"
+	"log/slog"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -185,4 +187,39 @@ func TestAResponseFromBeforeASleepDoesNotSetAFollowersTimeBack(t *testing.T) {
 		require.WithinDuration(t, before.Add(time.Hour), awoke, time.Second)
 		require.WithinDuration(t, awoke, follower.c.Now(), time.Second)
 	})
+}
+
+// The reports that waited in a socket during a pause look fresh, and make the wall clock seem ahead by the length of the pause.
+func TestOnlyALastingDeviationOfTheWallClockIsLogged(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		nodes := newTestNodes(t, 3)
+		useLongTimers(nodes)
+		off := offsetWallClocks(nodes)
+		var alarms atomic.Int64
+		nodes[0].cfg.Logger = slog.New(slog.NewTextHandler(alarmCounter{&alarms}, nil))
+		startAll(nodes)
+		makeLeader(t, nodes[0])
+
+		const pause = 8 * time.Second
+		for _, other := range nodes[1:] {
+			late := report{Self: replica.Peer{ID: other.id}, Wall: time.Now().Add(-pause).UnixNano(), heard: time.Now()}
+			nodes[0].c.view.reports.put(late)
+		}
+		nodes[0].c.clock.adjust()
+		synctest.Sleep(2 * reportFresh)
+		require.Zero(t, alarms.Load())
+
+		off[0].Store(int64(pause))
+		synctest.Sleep(4 * reportFresh)
+		require.EqualValues(t, 1, alarms.Load())
+	})
+}
+
+// alarmCounter counts the log lines about a wrong wall clock.
+type alarmCounter struct{ count *atomic.Int64 }
+
+func (c alarmCounter) Write(line []byte) (int, error) {
+	c.count.Add(int64(bytes.Count(line, []byte("wall clock deviates"))))
+	return len(line), nil
 }
