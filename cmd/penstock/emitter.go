@@ -130,7 +130,11 @@ func (p *page) emitter(e apitype.Emitter) {
 	p.field("destination", strings.TrimSpace(e.Kind+" "+e.Destination))
 	p.field("owner", l.Owner)
 
-	p.field("delivered", fmt.Sprintf("%s in all, %s a second", humanize.Number(l.Delivered), humanize.Rate(e.Recent.Delivered)))
+	rate := humanize.Rate(e.Recent.Delivered) + " a second"
+	if e.Recent.Unknown {
+		rate = "at an unknown rate"
+	}
+	p.field("delivered", humanize.Number(l.Delivered)+" in all, "+rate)
 	if l.Moved > 0 {
 		p.field("moved", humanize.Number(l.Moved)+" of those went to another queue, by a redrive or a move task")
 	}
@@ -261,7 +265,11 @@ func (p *page) emitters(all []apitype.Emitter, now time.Time) {
 			if !e.OldestPending.IsZero() {
 				oldest = humanize.Duration(now.Sub(e.OldestPending))
 			}
-			row(w, e.Channel+"/"+e.Name, e.State, e.Kind, l.Owner, humanize.Rate(e.Recent.Delivered), humanize.Number(l.Pending), oldest,
+			rate := humanize.Rate(e.Recent.Delivered)
+			if e.Recent.Unknown {
+				rate = "unknown"
+			}
+			row(w, e.Channel+"/"+e.Name, e.State, e.Kind, l.Owner, rate, humanize.Number(l.Pending), oldest,
 				humanize.Number(l.Parked), humanize.Number(l.Dead), humanize.Number(l.Poison), e.Detail)
 		}
 	}, "KIND", "OWNER")

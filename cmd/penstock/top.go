@@ -111,8 +111,12 @@ func (o overview) summarize(p *page) {
 	o.headline(p)
 
 	if t := o.Totals; t.Channels > 0 {
-		p.paragraph("", fmt.Sprintf("Each second: %s accepted, %s delivered, %s failed. Now: %s pending, %s parked, %s dead, %s poison.",
-			humanize.Rate(t.Recent.Accepted), humanize.Rate(t.Recent.Delivered), humanize.Rate(t.Recent.Failed),
+		rates := fmt.Sprintf("Each second: %s accepted, %s delivered, %s failed.",
+			humanize.Rate(t.Recent.Accepted), humanize.Rate(t.Recent.Delivered), humanize.Rate(t.Recent.Failed))
+		if t.Recent.Unknown {
+			rates = "The rates are unknown."
+		}
+		p.paragraph("", fmt.Sprintf("%s Now: %s pending, %s parked, %s dead, %s poison.", rates,
 			humanize.Number(t.Pending), humanize.Number(t.Parked), humanize.Number(t.Dead), humanize.Number(t.Poison)))
 	}
 

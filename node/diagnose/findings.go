@@ -166,7 +166,11 @@ func (v *view) noLeaderFinding(nodes []apitype.Node, voters, reachable int) apit
 		f.Consequence = stopped + "Some acknowledged events may exist only on the lost disks."
 		f.Remedy = "Try to bring the disks back first, because a recovery keeps only the events that have reached the recovered node."
 	case voters == 0:
-		f.Cause = "It has not joined a cluster yet"
+		f.Title = v.deps.Name + " has not joined a cluster yet"
+		f.Cause = "It is waiting for " + cmp.Or(v.cluster.Waiting, "an operator to join it")
+		f.Consequence = "It accepts no events, and knows no channels."
+		f.Remedy = "For a new cluster, start all of its seeds. To add this node to a running cluster, join it. " +
+			"To restore a backup, see docs/operate/recover.md."
 	case !missing:
 		f.Cause += ", so slow disks may be holding up the election." + describeFsyncs(nodes)
 		f.Remedy = "Check the latency of the nodes' disks, because each vote must be written to them. The election continues by itself."

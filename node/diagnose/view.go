@@ -85,6 +85,10 @@ func (s *Service) newView(ctx context.Context, consumer MayConsume) (*view, erro
 	}
 
 	v.recent, v.seconds = s.deps.Rings.Recent(v.now)
+	if v.isCutOff() { // Its last samples are from before the outage.
+		v.recent, v.seconds = map[history.Series]history.Figures{}, 0
+	}
+
 	for node, r := range v.reports {
 		for _, moved := range r.Relocated {
 			v.relocated[moved.Ref] = moved
@@ -103,6 +107,9 @@ func (s *Service) newView(ctx context.Context, consumer MayConsume) (*view, erro
 	}
 	return v, nil
 }
+
+// isCutOff reports whether this node has been without a leader for so long that it has stopped sending and measuring.
+func (v *view) isCutOff() bool { return v.cluster.Leader == "" && !v.cluster.Lease }
 
 // Emitters returns the emitters of a channel, or of all if channel is "".
 func (s *Service) Emitters(ctx context.Context, channel string, consumer MayConsume) (apitype.EmitterList, error) {
@@ -178,7 +185,7 @@ func (s *Service) fullStatus(ctx context.Context, pattern string, top int, consu
 	}
 
 	emitters := v.emitters("")
-	channels := v.channels()
+	channels := v.channels(emitters)
 	nodes := v.nodes(emitters)
 	backup := v.backups()
 	backupFindings := v.backupFindings(backup, len(channels))
@@ -318,16 +325,24 @@ func (v *view) nameOf(id string) string {
 }
 
 // channels returns all channels, the busiest first.
-func (v *view) channels() []apitype.ChannelRate {
+func (v *view) channels(emitters []emitter) []apitype.ChannelRate {
+	oldest := map[string]float64{}
+	for i := range emitters {
+		e := &emitters[i]
+		oldest[e.Channel] = max(oldest[e.Channel], e.Recent.OldestSeconds)
+	}
+
 	all := []apitype.ChannelRate{}
 	for _, c := range v.deps.Machine.Channels() {
+		recent := v.recent[history.Series{ChannelIndex: c.Index}].Rates(v.seconds)
+		recent.OldestSeconds = max(recent.OldestSeconds, oldest[c.Name])
 		all = append(all, apitype.ChannelRate{
 			Name:     c.Name,
 			Accepted: c.Accepted,
 			Emitters: len(c.Spec.Emitters),
 			Sources:  len(c.Spec.Sources),
 			Inbound:  c.Spec.Inbound != nil,
-			Recent:   v.recent[history.Series{ChannelIndex: c.Index}].Rates(v.seconds),
+			Recent:   recent,
 		})
 	}
 	slices.SortStableFunc(all, func(a, b apitype.ChannelRate) int {
@@ -394,6 +409,7 @@ func (v *view) totals(pattern string, channels []apitype.ChannelRate, emitters [
 	}
 	for _, c := range channels {
 		t.Accepted += c.Accepted
+		t.Recent.OldestSeconds = max(t.Recent.OldestSeconds, c.Recent.OldestSeconds)
 	}
 	for i := range emitters {
 		l := &emitters[i].Ledger
