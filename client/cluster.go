@@ -34,6 +34,12 @@ func (c *Client) SetMember(ctx context.Context, id, suffrage string) error {
 	return c.changeIdempotent(ctx, http.MethodPost, path("cluster", "members"), nil, apitype.MemberRequest{ID: id, Suffrage: suffrage}, nil)
 }
 
+// JoinRunning is SetMember for a nonvoter, but it is refused unless the responding node sees the new one running.
+func (c *Client) JoinRunning(ctx context.Context, id string) error {
+	body := apitype.MemberRequest{ID: id, Suffrage: "nonvoter", IfRunning: true}
+	return c.changeIdempotent(ctx, http.MethodPost, path("cluster", "members"), nil, body, nil)
+}
+
 // MemberOptions are the options of a membership change.
 type MemberOptions struct {
 	// Force allows a change that leaves no spare voter, and a removal that gives up history.

@@ -47,6 +47,9 @@ func (p *Problem) Error() string {
 	if p.Detail != "" {
 		s += ": " + p.Detail
 	}
+	if p.Hint != "" {
+		s += "; " + p.Hint
+	}
 	return s
 }
 

@@ -6,6 +6,10 @@ type MemberRequest struct {
 	Suffrage string `json:"suffrage"` // nonvoter (the default) | voter
 	Reason   string `json:"reason,omitempty"`
 	Force    bool   `json:"force,omitempty"` // only marks the audit record as forced
+
+	// IfRunning refuses to join a node that is not running. Without it, a removed node can be joined before it is started
+	// again, which it needs because it exits unless it is a member.
+	IfRunning bool `json:"if_running,omitempty"`
 }
 
 // DemoteRequest turns the voter that the path names into a nonvoter.

@@ -42,6 +42,9 @@ type Problem struct {
 	Title  string `json:"title"`
 	Status int    `json:"status"`
 	Detail string `json:"detail,omitempty"`
+	// Hint says how to change the request so that it may succeed. It is apart from Detail, because it is of no use to people
+	// who don't write the request themselves.
+	Hint string `json:"hint,omitempty"`
 
 	// The number of a bad event, from 0, and its location in the decompressed body.
 	Ordinal *int   `json:"ordinal,omitempty"`

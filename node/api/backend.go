@@ -121,7 +121,7 @@ func stale(r *http.Request) bool { return isOn(r, "stale") }
 // suggestStale adds a hint about ?stale=1 to a 503.
 func suggestStale(prob *problem) *problem {
 	if prob != nil && prob.Status == http.StatusServiceUnavailable {
-		prob.Detail += "; ?stale=1 (--stale on the command line) reads this node's local state"
+		prob.Hint = "?stale=1 (--stale on the command line) reads this node's local state"
 	}
 	return prob
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	"penstock/client/apitype"
@@ -21,6 +22,11 @@ func (a clusterAPI) addMember(r *http.Request, in body[apitype.MemberRequest]) (
 	req, prob := in.decode()
 	if prob != nil {
 		return apitype.MemberChanged{}, prob
+	}
+
+	if req.IfRunning && !a.isRunningOrMember(req.ID) {
+		detail := fmt.Sprintf("%.64s is not running, or %s cannot see it, so it was not joined", req.ID, a.deps.NodeID)
+		return apitype.MemberChanged{}, newProblem(http.StatusConflict, apitype.KindConflict, "members not changed", detail).notCommitted()
 	}
 
 	join := keepsHistory(func(ctx context.Context) error { return a.deps.Cluster.AddNonvoter(ctx, req.ID) })
@@ -50,6 +56,13 @@ func (a clusterAPI) addMember(r *http.Request, in body[apitype.MemberRequest]) (
 	default:
 		return apitype.MemberChanged{}, badRequest(fmt.Sprintf("suffrage %.32q: want nonvoter or voter", req.Suffrage)).notCommitted()
 	}
+}
+
+// isRunningOrMember accepts any member, so that a join that is repeated succeeds.
+func (a clusterAPI) isRunningOrMember(id string) bool {
+	isRunning := func(o cluster.Outsider) bool { return o.ID == id && o.Health == cluster.HealthAlive }
+	isMember := func(m cluster.Member) bool { return m.ID == id }
+	return slices.ContainsFunc(a.deps.Cluster.Outsiders(), isRunning) || slices.ContainsFunc(a.deps.Cluster.Members(), isMember)
 }
 
 // demoteMember turns a voter into a non-voter.

@@ -53,3 +53,22 @@ func TestAMemberIsMarkedOnlyIfItIsLiveAndItsOwnEntriesHoldHistory(t *testing.T) 
 	require.False(t, isMarked(true, last-1), "another member has the event")
 	require.False(t, isMarked(false, last), "it is down")
 }
+
+// surroundedCluster knows a node that waits to be joined, and a removed one that has exited.
+type surroundedCluster struct{ Cluster }
+
+func (surroundedCluster) Outsiders() []cluster.Outsider {
+	return []cluster.Outsider{{ID: "new", Health: cluster.HealthAlive}, {ID: "gone", Health: cluster.HealthLeft, Was: true}}
+}
+
+func TestAJoinCanRequireThatTheNodeIsRunning(t *testing.T) {
+	s := newSurface(t)
+	s.api.deps.Cluster = surroundedCluster{s.Bed}
+
+	s.call("POST", "/v1/cluster/members", `{"id":"new","if_running":true}`).ok(nil)
+	s.call("POST", "/v1/cluster/members", `{"id":"gone","if_running":true}`).problem(409, "conflict")
+	s.call("POST", "/v1/cluster/members", `{"id":"unheard","if_running":true}`).problem(409, "conflict")
+
+	// A removed node can only come back this way, because it exits unless it is a member.
+	s.call("POST", "/v1/cluster/members", `{"id":"gone"}`).ok(nil)
+}

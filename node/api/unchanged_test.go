@@ -64,15 +64,16 @@ func TestARejectedReadSaysThatStaleHelps(t *testing.T) {
 	s.ReadIndexError = errors.New("no leader within 3s")
 
 	for _, path := range []string{"/v1/channels/orders/ledger", "/v1/channels/orders/offsets", "/v1/dlq", "/v1/events/x"} {
-		require.Contains(t, s.get(path).problem(503, "no-leader").Detail, "?stale=1", path)
+		require.Contains(t, s.get(path).problem(503, "no-leader").Hint, "?stale=1", path)
+		require.NotContains(t, s.get(path).problem(503, "no-leader").Detail, "stale", "the console shows the detail")
 		require.NotEqual(t, 503, s.get(path+"?stale=1").code, path)
 	}
 
-	require.Contains(t, s.get("/v1/channels/bills").problem(503, "no-leader").Detail, "?stale=1")
+	require.Contains(t, s.get("/v1/channels/bills").problem(503, "no-leader").Hint, "?stale=1")
 	s.get("/v1/channels").ok(nil)
 	s.get("/v1/channels?stale=0").problem(503, "no-leader")
 	s.get("/v1/channels/bills?stale=1").problem(404, "no-such-channel")
 	s.get("/v1/channels/bills/ledger?stale=1").problem(404, "no-such-channel")
 
-	require.NotContains(t, s.call("PUT", "/v1/channels/orders?dry_run=1", `{"semantics":"at-least-once","order":"none"}`).problem(503, "no-leader").Detail, "stale")
+	require.NotContains(t, s.call("PUT", "/v1/channels/orders?dry_run=1", `{"semantics":"at-least-once","order":"none"}`).problem(503, "no-leader").Hint, "stale")
 }
