@@ -119,36 +119,66 @@ func (m measure) stat(h apitype.History, title, value, unit string) stat {
 	return stat{title, value, unit, m.curve(h, max(m.highest(h)*1.15, math.SmallestNonzeroFloat32))}
 }
 
+// unknownStat stands for a figure that the node has not measured, as after its start or without a majority.
+func (m measure) unknownStat(h apitype.History, title string) stat {
+	return m.stat(h, title, "Unknown", "no recent measurement")
+}
+
+func (m measure) rateStat(now apitype.Rates, h apitype.History, title, unit string) stat {
+	if now.Unknown {
+		return m.unknownStat(h, title)
+	}
+	return m.stat(h, title, humanize.Rate(m.of(apitype.Point{Rates: now})), unit)
+}
+
 // stats returns the four figures of a cluster or a channel. waiter names the emitter with the oldest pending event.
 func stats(now apitype.Rates, h apitype.History, waiter string) []stat {
 	return []stat{
-		accepted.stat(h, "Accepted", humanize.Rate(now.Accepted), "events/s"),
-		delivered.stat(h, "Delivered", humanize.Rate(now.Delivered), "per second"),
+		accepted.rateStat(now, h, "Accepted", "events/s"),
+		delivered.rateStat(now, h, "Delivered", "per second"),
 		timeStat(now, h), oldestStat(now, h, waiter),
 	}
 }
 
 func timeStat(now apitype.Rates, h apitype.History) stat {
+	if now.Unknown {
+		return meanTime.unknownStat(h, "Delivery latency")
+	}
 	if now.MeanSeconds == 0 {
 		return meanTime.stat(h, "Delivery latency", "–", "no recent deliveries")
 	}
 	return meanTime.stat(h, "Delivery latency", brief(now.MeanSeconds), "mean · p99 ≤ "+brief(now.P99Seconds))
 }
 
-// whilePending clears the age of the oldest event if no event is pending now. The age would otherwise linger, because it is
-// the maximum over the last few seconds.
+// whilePending replaces the recent number of pending events with the present one, and clears the age of the oldest if that is 0.
+// Both would otherwise linger, because they are the maximum over the last few seconds.
 func whilePending(recent apitype.Rates, pending uint64) apitype.Rates {
+	recent.Pending = float64(pending)
 	if pending == 0 {
 		recent.OldestSeconds = 0
 	}
 	return recent
 }
 
+// oldestStat takes the result of whilePending.
 func oldestStat(now apitype.Rates, h apitype.History, waiter string) stat {
-	if now.OldestSeconds == 0 {
-		return oldest.stat(h, "Oldest pending", "–", "no pending events")
+	const title = "Oldest pending"
+	switch {
+	case now.Pending == 0:
+		return oldest.stat(h, title, "–", "no pending events")
+	case now.OldestSeconds > 0:
+		return oldest.stat(h, title, brief(now.OldestSeconds), waiter)
+	case now.Unknown:
+		return oldest.unknownStat(h, title)
 	}
-	return oldest.stat(h, "Oldest pending", brief(now.OldestSeconds), waiter)
+	return oldest.stat(h, title, "–", "all are new, delayed or leased")
+}
+
+// history loads the points for a page's charts, which stay empty if that fails.
+func (v *visit) history(channel string) apitype.History {
+	h, err := v.api.History(v.ctx, channel, "", v.timeRange())
+	v.loaded("The charts", err)
+	return h
 }
 
 type chart struct {

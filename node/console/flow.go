@@ -105,7 +105,7 @@ func (v *visit) channelRibbon(name string, row int) ribbon {
 	for _, c := range v.Status.Channels {
 		if c.Name == name {
 			r.rate = c.Recent.Accepted
-			r.Note = humanize.Rate(r.rate) + "/s · " + inputOf(c)
+			r.Note = perSecond(c.Recent, r.rate) + " · " + inputOf(c)
 		}
 	}
 	return r
@@ -142,6 +142,14 @@ func (f flow) place(side []ribbon, perRate float64, outerX, innerX int) {
 	}
 }
 
+// perSecond formats one of the recent rates.
+func perSecond(recent apitype.Rates, rate float64) string {
+	if recent.Unknown {
+		return "rate unknown"
+	}
+	return humanize.Rate(rate) + "/s"
+}
+
 func inputOf(c apitype.ChannelRate) string {
 	switch {
 	case c.Sources > 0:
@@ -154,7 +162,7 @@ func inputOf(c apitype.ChannelRate) string {
 
 // emitterSummary summarizes an emitter's state in a few words.
 func (v *visit) emitterSummary(e apitype.Emitter) string {
-	rate := humanize.Rate(e.Recent.Delivered) + "/s"
+	rate := perSecond(e.Recent, e.Recent.Delivered)
 	switch {
 	case e.State == apitype.EmitterOK && e.Recent.P99Seconds > 0:
 		return rate + " · p99 ≤ " + brief(e.Recent.P99Seconds)

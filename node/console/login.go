@@ -145,7 +145,12 @@ type loginView struct {
 
 func (v *visit) loginPage() error {
 	problem := ""
-	if v.Param("ended") != "" {
+	switch {
+	case v.Param("ended") == "":
+	case len(v.console.cfg.Secrets()) == 0:
+		problem = v.NodeID + " cannot read your session, because it is starting, is a standby, or has not joined its cluster yet. " +
+			"Open the console of another node."
+	default:
 		problem = "Your session has ended, because it was idle or too old, or because its token was removed."
 	}
 	return v.showLogin(http.StatusOK, loginView{Problem: problem})

@@ -1,10 +1,12 @@
 package console
 
 import (
+	"cmp"
 	"net/http"
 	"slices"
 	"strconv"
 
+	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/humanize"
 )
@@ -19,8 +21,12 @@ type sourceView struct {
 }
 
 func (v *visit) source() error {
+	if err := v.loadStatus(0); err != nil {
+		return err
+	}
+
 	channel := v.Param("channel")
-	all, err := v.api.Sources(v.ctx, channel)
+	all, err := v.sourcesOf(channel)
 	if err != nil {
 		return err
 	}
@@ -30,19 +36,17 @@ func (v *visit) source() error {
 		return rejection(http.StatusNotFound, "The channel has no source with this name.")
 	}
 
-	h, err := v.api.History(v.ctx, channel, "", v.timeRange())
-	if err != nil {
-		return err
-	}
-
 	view := sourceView{
 		Source:  all[at],
 		Channel: channel,
-		Chart:   newChart("Events per second in the whole channel", h, rateAxis, accepted),
+		Chart:   newChart("Events per second in the whole channel", v.history(channel), rateAxis, accepted),
 	}
 
 	verbs := []string{"test", pauseVerb(view.State == "paused")}
 	state := "is " + view.State
+	if view.State == "unknown" {
+		state = "is in an unknown state"
+	}
 	if !view.GapSince.IsZero() {
 		verbs = append(verbs, "retry", "skip")
 		state = "has stopped at a gap"
@@ -57,6 +61,24 @@ func (v *visit) source() error {
 
 	v.Live.Every = slowRefresh
 	return v.show("source", "Source "+channel+" / "+view.Name+" "+state, view)
+}
+
+// sourcesOf returns the latest state of a channel's sources. Without a leader, it returns what this node knows.
+func (v *visit) sourcesOf(channel string) (all []apitype.Source, err error) {
+	if !v.Leaderless() {
+		all, err = v.api.Sources(v.ctx, channel)
+		if client.NotFound(err) || v.loaded("The latest state of the source", err) {
+			return all, err
+		}
+	}
+
+	status, err := v.api.StatusOf(v.ctx, channel, maxRows)
+	for _, s := range status.Sources {
+		if s.Channel == channel {
+			all = append(all, s.Source)
+		}
+	}
+	return all, err
 }
 
 var sourceActions = map[string]action{
@@ -85,6 +107,7 @@ func (v *visit) sourceAction(verb, channel, name string) action {
 	case "skip":
 		a.Command += " --reason TEXT"
 	}
+	a.Denied = cmp.Or(a.Denied, v.needsLeader())
 	return a
 }
 
