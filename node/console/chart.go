@@ -121,7 +121,7 @@ func (m measure) stat(h apitype.History, title, value, unit string) stat {
 
 // unknownStat stands for a figure that the node has not measured, as after its start or without a majority.
 func (m measure) unknownStat(h apitype.History, title string) stat {
-	return m.stat(h, title, "Unknown", "no recent measurement")
+	return m.stat(h, title, "Unknown", "not measured")
 }
 
 func (m measure) rateStat(now apitype.Rates, h apitype.History, title, unit string) stat {

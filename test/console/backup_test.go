@@ -52,7 +52,6 @@ func TestOnlyACompleteDownloadCountsAsABackup(t *testing.T) {
 		b.press("details[open] form", "Download the backup")
 		b.downloaded(".backup")
 
-		b.open(consoleOf(fast) + "cluster")
 		b.comesToShow("by n3.")
 		require.NotContains(t, b.text(), "has failed")
 	})
