@@ -110,6 +110,6 @@ func TestAnEmittersPageOpensWithoutALeaderButOffersNoPurge(t *testing.T) {
 		shown := s.visit("emitter?channel=c&name=mail", nil)
 		require.Less(t, time.Since(began), 5*time.Second)
 		require.NotContains(t, shown.html, "do=purge")
-		require.Contains(t, shown.html, "can’t reach a leader")
+		require.Contains(t, shown.html, "Requires a leader")
 	})
 }

@@ -27,14 +27,14 @@ func (a *action) deny(reasons ...string) {
 
 // operatorAction disables a button unless the caller is an operator of the channel, and the cluster can commit.
 func (v *visit) operatorAction(channel string, a action) action {
-	a.deny(v.Needs("operator", channel), v.whyReadOnly())
+	a.deny(v.Needs("operator", channel), v.needsLeader())
 	return a
 }
 
-// whyReadOnly returns why no change can be committed, or "".
-func (v *visit) whyReadOnly() string {
-	if v.Stale {
-		return "This node can’t reach a leader."
+// needsLeader returns why no change can be committed, or "".
+func (v *visit) needsLeader() string {
+	if v.Leaderless {
+		return "Requires a leader, and " + v.NodeID + " knows none."
 	}
 	return ""
 }

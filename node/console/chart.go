@@ -175,8 +175,8 @@ func oldestStat(now apitype.Rates, h apitype.History, waiter string) stat {
 }
 
 // history loads the points for a page's charts, which stay empty if that fails.
-func (v *visit) history(channel string) apitype.History {
-	h, err := v.api.History(v.ctx, channel, "", v.timeRange())
+func (v *visit) history(channel, emitter string) apitype.History {
+	h, err := v.api.History(v.ctx, channel, emitter, v.timeRange())
 	v.loaded("The charts", err)
 	return h
 }

@@ -15,7 +15,7 @@ func TestRemovalWarnsOfDeliveredFilesBeforeItSaysToEraseTheDisk(t *testing.T) {
 		case "/v1/whoami":
 			_, _ = io.WriteString(w, `{"name": "ada", "roles": [{"role": "viewer"}, {"role": "admin"}]}`)
 		case "/v1/cluster":
-			_, _ = io.WriteString(w, `{"members": [{"id": "n1", "suffrage": "voter", "reachable": true}, {"id": "n2", "suffrage": "nonvoter"}]}`)
+			_, _ = io.WriteString(w, `{"leader": "n1", "members": [{"id": "n1", "suffrage": "voter", "reachable": true}, {"id": "n2", "suffrage": "nonvoter"}]}`)
 		default:
 			emptyResponse(w, r)
 		}

@@ -42,10 +42,12 @@ func (v *visit) emitters() error {
 
 	title := humanize.Count(len(all), "emitter") + ", all healthy"
 	switch {
+	case len(all) == 0 && v.Leaderless:
+		title = "No emitters are known"
 	case len(all) == 0:
 		title = "No emitters"
 	case len(unhealthy) > 0:
-		title = humanize.Count(len(all), "emitter") + ", " + humanize.Number(len(unhealthy)) + " with undelivered events"
+		title = humanize.Count(len(all), "emitter") + ", " + humanize.Number(len(unhealthy)) + " to look at"
 	}
 
 	v.Live.Every = slowRefresh
@@ -73,9 +75,7 @@ func (v *visit) emitter() error {
 		return err
 	}
 
-	h, err := v.api.History(v.ctx, e.Channel, e.Name, v.timeRange())
-	v.loaded("The charts", err)
-
+	h := v.history(e.Channel, e.Name)
 	state := v.stateOf(e.Channel)
 	view := emitterView{
 		Emitter:  e.Emitter,
@@ -85,7 +85,7 @@ func (v *visit) emitter() error {
 		Actions:  v.emitterActions(state, e.Emitter),
 		Declared: emitterIn(state.spec, e.Name),
 		Stats: []stat{
-			delivered.stat(h, "Delivered", humanize.Rate(e.Recent.Delivered), "per second"),
+			delivered.rateStat(e.Recent, h, "Delivered", "per second"),
 			pending.stat(h, "Pending", humanize.Number(e.Ledger.Pending), "now"), timeStat(e.Recent, h),
 			oldestStat(whilePending(e.Recent, e.Ledger.Pending), h, ""),
 		},
@@ -146,5 +146,5 @@ var stateInWords = map[string]string{
 	apitype.EmitterDropping: "is dropping every event",
 	apitype.EmitterPaused:   "is paused",
 	apitype.EmitterHeld:     "is waiting for the cluster to be resumed",
-	apitype.EmitterUnknown:  "is starting, or its node is not responding",
+	apitype.EmitterUnknown:  "is in an unknown state",
 }

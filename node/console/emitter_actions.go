@@ -92,7 +92,7 @@ func (v *visit) emitterAction(verb, channel, name string) action {
 		a.Denied = v.Needs("admin", "")
 	}
 
-	a.deny(v.whyReadOnly())
+	a.deny(v.needsLeader())
 	return a
 }
 

@@ -3,6 +3,7 @@ package console
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"penstock/client/apitype"
 	"penstock/internal/humanize"
@@ -25,6 +26,29 @@ type ribbon struct {
 	Y, Width   int // of its outer end; a Width of 0 is a dotted line
 	rate       float64
 	row        int
+	lineLength int // in characters of its name
+}
+
+// Lines breaks the name into lines, because names that are shortened often look alike.
+func (r ribbon) Lines() (lines []string) {
+	rest := r.Name
+	for len(rest) > r.lineLength {
+		end := r.lineLength
+
+		// Prefer the end of a word, unless that leaves most of the line empty.
+		if i := strings.LastIndexAny(rest[:end], " -_."); i >= end/2 {
+			end = i + 1
+		}
+		lines = append(lines, rest[:end])
+		rest = rest[end:]
+	}
+	return append(lines, rest)
+}
+
+// LineY returns the baseline of a line of the name, or of the note after them. Together they are centred on the ribbon's end.
+func (r ribbon) LineY(line int) int {
+	const firstBaseline = -2 // of a name with one line
+	return r.Y + firstBaseline + line*flowLine - (len(r.Lines())-1)*flowLine/2
 }
 
 // Top returns the upper edge of the ribbon's outer end, and Thick the height of that end.
@@ -37,10 +61,15 @@ type flowNode struct {
 }
 
 const (
-	flowRow    = 48
+	flowRow    = 48 // for names of one line
+	flowLine   = 15
 	nodeRow    = 36
 	widestFlow = 40
 	flowMargin = 12 // at the bottom
+
+	// Lines of this many characters fit beside the ribbons.
+	channelLineLength = 22
+	emitterLineLength = 32
 )
 
 func (v *visit) flow() flow {
@@ -52,11 +81,12 @@ func (v *visit) flow() flow {
 				continue
 			}
 			f.Out = append(f.Out, ribbon{
-				Name: shorten(e.Channel, max(10, 28-len(e.Name))) + " / " + e.Name,
-				Note: v.emitterSummary(e),
-				Tone: v.EmitterBadge(e).Tone,
-				rate: e.Recent.Delivered,
-				row:  f.rows,
+				Name:       e.Channel + " / " + e.Name,
+				Note:       v.emitterSummary(e),
+				Tone:       v.EmitterBadge(e).Tone,
+				rate:       e.Recent.Delivered,
+				row:        f.rows,
+				lineLength: emitterLineLength,
 			})
 			f.rows++
 		}
@@ -66,8 +96,13 @@ func (v *visit) flow() flow {
 		f.rows = max(f.rows, first+1)
 	}
 
+	rowHeight := flowRow
+	for _, r := range slices.Concat(f.In, f.Out) {
+		rowHeight = max(rowHeight, flowRow+flowLine*(len(r.Lines())-1))
+	}
+
 	f.BoxHeight = 44 + nodeRow*len(v.Status.Nodes)
-	f.Height = max(f.BoxHeight+32, flowRow*f.rows+20)
+	f.Height = max(f.BoxHeight+32, rowHeight*f.rows+20)
 	f.BoxY = (f.Height - flowMargin - f.BoxHeight) / 2
 	for i, n := range v.Status.Nodes {
 		f.Nodes = append(f.Nodes, flowNode{n, f.BoxY + 36 + nodeRow*i})
@@ -101,7 +136,7 @@ func (v *visit) flowChannels() []string {
 
 // channelRibbon returns a channel's ribbon, which has no rate if the channel is too quiet to be in the status.
 func (v *visit) channelRibbon(name string, row int) ribbon {
-	r := ribbon{Name: name, Tone: "accent", row: row}
+	r := ribbon{Name: name, Tone: "accent", row: row, lineLength: channelLineLength}
 	for _, c := range v.Status.Channels {
 		if c.Name == name {
 			r.rate = c.Recent.Accepted

@@ -126,7 +126,7 @@ func (v *visit) connect() (err error) {
 	v.api, err = client.New(client.Config{
 		Addresses: []string{inProcess},
 		Token:     v.token,
-		Stale:     v.Stale,
+		Stale:     v.Leaderless,
 		Timeout:   25 * time.Second, // "Test with one" must be able to outlast a webhook's timeout.
 		Transport: transport{v.console.cfg.API, v.r, v.w},
 	})

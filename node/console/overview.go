@@ -1,8 +1,6 @@
 package console
 
 import (
-	"slices"
-
 	"penstock/client/apitype"
 )
 
@@ -34,7 +32,7 @@ func (v *visit) overview() (err error) {
 	// Nodes keep no history for a pattern, so its figures have no curves.
 	var history apitype.History
 	if pattern == "" {
-		history = v.history("")
+		history = v.history("", "")
 	}
 
 	findings := v.findings(v.Status.Findings)
@@ -50,19 +48,6 @@ func (v *visit) overview() (err error) {
 		Stats:        stats(whilePending(v.Status.Totals.Recent, v.Status.Totals.Pending), history, v.oldestPendingEmitter()),
 		Flow:         v.flow(),
 	})
-}
-
-// Leaderless reports whether the status says that this node has no leader. It can then change nothing, and its state may be old.
-func (v *visit) Leaderless() bool {
-	return slices.ContainsFunc(v.Status.Findings, func(f apitype.Finding) bool { return f.Kind == "no-leader" })
-}
-
-// needsLeader returns why nothing can be changed now, or "". It requires the status.
-func (v *visit) needsLeader() string {
-	if v.Leaderless() {
-		return "Requires a leader, and " + v.NodeID + " knows none."
-	}
-	return ""
 }
 
 // oldestPendingEmitter names the emitter with the oldest pending event, if it is among those of the status.
@@ -126,11 +111,11 @@ func (v *visit) finding(f apitype.Finding) finding {
 		}
 		if !mayOperate {
 			out.Command = ""
-		} else if !v.Leaderless() {
+		} else if !v.Leaderless {
 			out.Fix = &a
 		}
 	}
-	if f.Kind == "cluster-held" && v.Caller.Has("admin", "") && !v.Leaderless() {
+	if f.Kind == "cluster-held" && v.Caller.Has("admin", "") && !v.Leaderless {
 		out.Fix = new(v.resumption())
 		out.Command = "" // The form has it.
 	}

@@ -39,7 +39,7 @@ func (v *visit) source() error {
 	view := sourceView{
 		Source:  all[at],
 		Channel: channel,
-		Chart:   newChart("Events per second in the whole channel", v.history(channel), rateAxis, accepted),
+		Chart:   newChart("Events per second in the whole channel", v.history(channel, ""), rateAxis, accepted),
 	}
 
 	verbs := []string{"test", pauseVerb(view.State == "paused")}
@@ -65,7 +65,7 @@ func (v *visit) source() error {
 
 // sourcesOf returns the latest state of a channel's sources. Without a leader, it returns what this node knows.
 func (v *visit) sourcesOf(channel string) (all []apitype.Source, err error) {
-	if !v.Leaderless() {
+	if !v.Leaderless {
 		all, err = v.api.Sources(v.ctx, channel)
 		if client.NotFound(err) || v.loaded("The latest state of the source", err) {
 			return all, err

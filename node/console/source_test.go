@@ -22,6 +22,8 @@ func TestSkipOnAnOldPageDoesNotAcceptALaterGap(t *testing.T) {
 		switch {
 		case r.URL.Path == "/v1/whoami":
 			_, _ = w.Write([]byte(`{"name": "ada", "roles": [{"role": "viewer"}, {"role": "operator"}]}`))
+		case r.URL.Path == "/v1/cluster":
+			_, _ = w.Write([]byte(`{"leader": "n1"}`))
 		case strings.HasSuffix(r.URL.Path, "/sources"):
 			_ = json.NewEncoder(w).Encode(apitype.SourceList{Sources: []apitype.Source{source}})
 		case strings.HasSuffix(r.URL.Path, "/skip"):

@@ -41,9 +41,11 @@ type visit struct {
 	Notice  notice
 	Live    live
 	Ranges  []choice // of time, on a page with charts
-	Stale   bool     // the node has no leader, so the page shows the node's own copy of the state
 	Gaps    []string // the parts of the page that could not be loaded, each with its cause
 	View    any
+
+	// Leaderless means that the node can't reach a leader. It can then change nothing, and shows its own copy of the state.
+	Leaderless bool
 
 	OwnSearch bool // the page has a search box, which replaces that of the frame
 }
@@ -121,15 +123,15 @@ func (v *visit) acquireSlot(slots *semaphore.Fair, caller string) (release func(
 // read runs the handler of a page. Without a leader it reads this node's own copy of the state, because that is when an operator
 // needs the pages most.
 func (v *visit) read(h handler) error {
-	// A node without a lease would wait for a leader in each call.
-	if c, err := v.api.Cluster(v.ctx); err != nil || c.Lease {
+	// Ask first, because each call would otherwise wait for a leader.
+	if c, err := v.api.Cluster(v.ctx); err != nil || c.Leader != "" {
 		err = h(v)
 		if err == nil || problemOf(err).Kind() != apitype.KindNoLeader {
 			return err
 		}
 	}
 
-	v.Stale = true
+	v.Leaderless = true
 	v.Ranges, v.Gaps = nil, nil
 	if err := v.connect(); err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	cdpbrowser "github.com/chromedp/cdproto/browser"
 	"github.com/chromedp/cdproto/emulation"
@@ -172,11 +173,29 @@ func (b *browser) press(within, label string) {
 	b.do(chromedp.MouseClickXY(x, y), chromedp.MouseEvent(input.DispatchMouseEventTypeMouseMoved, 0, 0))
 }
 
-// doubleClick is click for a person who clicks twice.
+// doubleClick is click for a person who clicks twice. The network is slow meanwhile, so that the first request has been sent, but
+// has no response yet, when the second click comes.
 func (b *browser) doubleClick(within, label string) {
 	b.t.Helper()
 	x, y := b.locate(within, label)
-	b.loads(func() { b.do(chromedp.MouseClickXY(x, y), chromedp.MouseClickXY(x, y, chromedp.ClickCount(2))) })
+
+	const betweenClicks = 150 * time.Millisecond
+	b.delayResponses(3 * betweenClicks)
+	defer b.delayResponses(0)
+
+	b.loads(func() {
+		b.do(chromedp.MouseClickXY(x, y), chromedp.Sleep(betweenClicks), chromedp.MouseClickXY(x, y, chromedp.ClickCount(2)))
+	})
+}
+
+func (b *browser) delayResponses(latency time.Duration) {
+	const unlimited = -1
+	_, err := chromedp.Call(b.ctx, network.EmulateNetworkConditionsByRule, network.EmulateNetworkConditionsByRuleParams{
+		MatchedNetworkConditions: []*network.Conditions{
+			{Latency: float64(latency.Milliseconds()), DownloadThroughput: unlimited, UploadThroughput: unlimited},
+		},
+	})
+	require.NoError(b.t, err)
 }
 
 // locate scrolls to the element that press would click, and returns its centre.

@@ -214,7 +214,7 @@ func (d *desk) outage(t *testing.T) {
 	}
 
 	b.open(letter)
-	b.disabled("#deliveries", "Replay to out", "can’t reach a leader")
+	b.disabled("#deliveries", "Replay to out", "Requires a leader")
 
 	b.open(d.home + "channel?tab=spec&name=unlucky")
 	d.Nodes[0].Kill()

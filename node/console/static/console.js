@@ -142,7 +142,8 @@ async function refresh() {
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
     loggedOut = response.redirected;
     if (loggedOut) {
-      show("dead", `Not live · ${age()} old`, "Your session has ended.", true);
+      const reason = page.querySelector("[role=alert] p")?.textContent ?? "Your session has ended.";
+      show("dead", `Not live · ${age()} old`, reason, true);
     } else if (!response.ok) {
       show(
         "dead",

@@ -115,6 +115,7 @@ document.querySelector("#refusal button")?.addEventListener("click", () => {
  */
 function showInPlace(page) {
   part("main").replaceChildren(...part("main", page).childNodes);
+  Object.assign(part("main").dataset, part("main", page).dataset); // They tell console.js whether to go on refreshing.
   document.title = page.title;
 
   const result = part("main .result") ?? part("main");
