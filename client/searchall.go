@@ -5,32 +5,10 @@ import (
 	"fmt"
 	"iter"
 	"math"
-	"regexp"
 	"time"
 
 	"penstock/client/apitype"
 )
-
-var (
-	fieldTerm      = regexp.MustCompile(`^([\pL\pN_$@][\pL\pN_$@.-]*) *= *([^= ])`)
-	expressionTerm = regexp.MustCompile(`==.|[!<>]=|\s[<>]\s|&&|\|\||\bhas\(|\b(data|event)[.\[].*([<>(]| in )`)
-)
-
-// SetTerm sets Field, Filter or Word, depending on the form of a search term that a user has typed. For example, order=4711
-// is a field (with or without spaces around the equals sign), and data.cents > 100 is a filter expression. Anything else is
-// a word.
-func (o *SearchOptions) SetTerm(text string) {
-	switch {
-	case fieldTerm.MatchString(text):
-		o.Field = fieldTerm.ReplaceAllString(text, "$1=$2")
-	case !expressionTerm.MatchString(text):
-		o.Word = text
-	case o.Filter == "":
-		o.Filter = text
-	default:
-		o.Filter = "(" + o.Filter + ") && (" + text + ")"
-	}
-}
 
 // SearchStep is an event that SearchAll has found, or only its progress.
 type SearchStep struct {
@@ -51,6 +29,10 @@ type SearchProgress struct {
 	Percent int
 	// ReachedAt is the time back to which all matches have been yielded, as of the last page. It is zero if that is unknown.
 	ReachedAt time.Time
+	// Next is the value of SearchOptions.Before with which another search continues after the last page, without repeating or
+	// skipping an event. It is zero until every channel has been read once, and at the end. To continue after an event, pass
+	// its position instead.
+	Next apitype.Position
 	// HistoryFrom is the time since which the log has all events of the channels. It is zero if they never had one.
 	HistoryFrom time.Time
 	// PartlyDeleted means that the searched time span had older events, which are deleted.
@@ -59,7 +41,7 @@ type SearchProgress struct {
 
 // SearchAll searches the channels exhaustively, and yields the matching events newest first. It also yields a progress step
 // after each page, which takes a node about 150 ms. It stops at the first error, and holds at most one page per channel in
-// memory.
+// memory. With o.Emitter, it leaves out the channels that have no such emitter, unless none has one.
 func (c *Client) SearchAll(ctx context.Context, channels []string, o SearchOptions) iter.Seq2[SearchStep, error] {
 	return func(yield func(SearchStep, error) bool) {
 		cursors := make(searchCursors, len(channels))
@@ -68,6 +50,7 @@ func (c *Client) SearchAll(ctx context.Context, channels []string, o SearchOptio
 		}
 
 		var progress SearchProgress
+		withoutEmitter := 0
 		for cursor := cursors.newest(); cursor != nil; cursor = cursors.newest() {
 			var step SearchStep
 			if cursor.page != nil && len(cursor.page.Events) > 0 {
@@ -75,7 +58,12 @@ func (c *Client) SearchAll(ctx context.Context, channels []string, o SearchOptio
 				step.Event = &cursor.page.Events[0]
 				cursor.page.Events = cursor.page.Events[1:]
 			} else {
-				if err := cursor.read(ctx, c, o); err != nil {
+				err := cursor.read(ctx, c, o)
+				if p, ok := AsProblem(err); ok && p.Field == "emitter" && withoutEmitter < len(cursors)-1 {
+					withoutEmitter++
+					cursor.page, err = &apitype.SearchResult{}, nil
+				}
+				if err != nil {
 					yield(SearchStep{Progress: progress}, err)
 					return
 				}
@@ -126,6 +114,15 @@ func (s *searchCursor) head() apitype.Position {
 	return s.page.Next
 }
 
+// next returns the position below which the cursor has events left to yield, or zero at its end.
+func (s *searchCursor) next() apitype.Position {
+	next := s.head()
+	if len(s.page.Events) > 0 {
+		next.Ordinal++
+	}
+	return next
+}
+
 // yieldedBackTo returns a time after which the cursor has nothing left to yield. It is zero at the end.
 func (s *searchCursor) yieldedBackTo() (at time.Time) {
 	switch {
@@ -166,10 +163,10 @@ func (p *SearchProgress) count(page *apitype.SearchResult) {
 // locate updates the progress from the cursors. It is determined by the channel that is furthest behind.
 func (p *SearchProgress) locate(cursors searchCursors) {
 	var oldest, deletedUntil time.Time
-	p.Percent, p.ReachedAt = 100, time.Time{}
+	p.Percent, p.ReachedAt, p.Next = 100, time.Time{}, apitype.Position{}
 	for _, s := range cursors {
 		if s.page == nil {
-			p.Percent, p.ReachedAt = 0, time.Time{}
+			p.Percent, p.ReachedAt, p.Next = 0, time.Time{}, apitype.Position{}
 			return
 		}
 
@@ -178,6 +175,9 @@ func (p *SearchProgress) locate(cursors searchCursors) {
 		}
 		if at := s.yieldedBackTo(); at.After(p.ReachedAt) {
 			p.ReachedAt = at
+		}
+		if next := s.next(); next.Compare(p.Next) > 0 {
+			p.Next = next
 		}
 
 		if s.page.PartlyDeleted && s.historyFrom.After(deletedUntil) {

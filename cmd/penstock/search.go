@@ -29,18 +29,21 @@ func (a *app) searchCommand() *cobra.Command {
 	var o client.SearchOptions
 	var limit int
 	c := &cobra.Command{
-		Use:         "search [CHANNEL[/EMITTER]] [WORD | FIELD=VALUE | EXPRESSION]",
+		Use:         "search [CHANNEL[/EMITTER]] [SEARCH...]",
 		Short:       "Find events, newest first, with their delivery state at each emitter",
 		Annotations: csvAnnotation(),
 		Long: `Search one channel, or all channels that you may read. An event must match all criteria.
-A single argument is a channel if one has that name, and a search term otherwise. Use --word to search for a channel's name.
+A search is a word or phrase, conditions such as order=4711 or cents>100, or an expression. It can also have the terms
+type:, id:, key:, state:, emitter:, channel:, since: and until:, as in the console.
+A single argument is a channel if one has that name, and a search otherwise. Use --word to search for a channel's name.
 With --output json, each line is one event, and --output csv includes their whole data.
 The exit code is 6 if no event matches, and 1 if none even has the field.`,
 		Example: `  penstock search 4711                       # a word in the data, or an id or a key
   penstock search order=4711 --since 2d      # a field's value, as a number or a string
-  penstock search 'data.cents > 1000'        # an expression in CEL
+  penstock search 'type:order.* cents>1000'  # several conditions
+  penstock search 'size(data.items) > 2'     # an expression in CEL
   penstock search orders/billing --state dead`,
-		Args: args(cobra.MaximumNArgs(2)),
+		Args: args(cobra.ArbitraryArgs),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			if limit < 0 {
 				return usageError{fmt.Errorf("--limit %d: must not be negative; 0 means no limit", limit)}
@@ -76,16 +79,14 @@ func (a *app) search(ctx context.Context, list []string, o client.SearchOptions,
 	if err != nil {
 		return err
 	}
-	o.Emitter = t.emitter
-	if len(terms) == 1 {
-		if terms[0] == "" || o.Word+o.Field != "" {
-			return usageError{errors.New("pass one non-empty search term, either as an argument or with --word and --field")}
-		}
-		o.SetTerm(terms[0])
+	parsed, err := parseSearchTerms(t, terms, o)
+	if err != nil {
+		return usageError{err}
 	}
+	o = parsed.SearchOptions
 
-	channels := []string{t.channel}
-	if t.channel == "" {
+	channels := []string{parsed.Channel}
+	if parsed.Channel == "" {
 		if channels, err = consumableChannels(ctx, c); err != nil {
 			return err
 		}
@@ -136,24 +137,55 @@ func (a *app) search(ctx context.Context, list []string, o client.SearchOptions,
 	bar.end()
 
 	err = a.reportSearch(found, channels, o, progress)
-	if found == 0 && t.channel == "" && len(terms) == 1 && o.Word != "" {
+	if !errors.Is(err, errNoMatch) || len(terms) == 0 {
+		return err
+	}
+
+	if _, notAName := parseTarget(terms[0]); notAName == nil && len(list) == 1 {
 		a.notef("%q was used as a search term, because you can read no channel with that name.", o.Word)
+	} else {
+		a.notef("%s %s", sanitize(parsed.Reading()), client.SearchSyntax)
 	}
 	return err
 }
 
-// searchArguments separates the target from the search term. It needs only the consumer role.
+// parseSearchTerms joins the target, the terms and the flags into one search.
+func parseSearchTerms(t target, terms []string, flags client.SearchOptions) (client.ParsedSearch, error) {
+	text := strings.Join(terms, " ")
+	if len(terms) > 0 && (strings.TrimSpace(text) == "" || flags.Word+flags.Field != "") {
+		return client.ParsedSearch{}, errors.New("pass one non-empty search term, either as an argument or with --word and --field")
+	}
+
+	flags.Emitter = t.emitter
+	parsed, err := client.ParseSearch(text, flags)
+	if err != nil {
+		return parsed, err
+	}
+
+	parsed.Channel = cmp.Or(parsed.Channel, t.channel)
+	if t.channel != "" && parsed.Channel != t.channel {
+		return parsed, fmt.Errorf("the search names two channels, %s and %.64q; leave out both to search all", t.channel, parsed.Channel)
+	}
+	return parsed, nil
+}
+
+// searchArguments separates the target from the search terms. It needs only the consumer role.
 func searchArguments(ctx context.Context, c *client.Client, list []string, o client.SearchOptions) (target, []string, error) {
 	if len(list) == 0 {
 		return target{}, nil, nil
 	}
 
 	t, err := parseTarget(list[0])
-	if len(list) == 2 || o.Word+o.Field != "" {
+	if o.Word+o.Field != "" {
 		return t, list[1:], err
 	}
-	if err != nil {
+
+	// A first argument that is no channel's name is a condition. Anything else before more arguments is a mistyped channel.
+	if err != nil && (len(list) == 1 || strings.ContainsAny(list[0], `=<>:" `)) {
 		return target{}, list, nil
+	}
+	if len(list) > 1 {
+		return t, list[1:], err
 	}
 
 	// A caller who cannot list the channels has to name one.

@@ -59,6 +59,29 @@ func TestASearchForAFieldThatNoEventHasFailsAndNamesAnother(t *testing.T) {
 	require.Equal(t, exitNoMatch, code, errs)
 }
 
+func TestSearchTakesTheSyntaxOfTheConsole(t *testing.T) {
+	for _, arguments := range [][]string{
+		{"channel:b type:sale name=Ann Lee cents>5"},
+		{"b", `type:sale name="Ann Lee" cents > 5`},
+		{"type:sale", "name=Ann Lee", "cents>5", "channel:b"},
+	} {
+		f := searchFake(t, `{"events":[{"position":"9.0","id":"e9"}]}`, `{}`)
+		code, _, errs := cli(t, f, "", append([]string{"search"}, arguments...)...)
+		require.Equal(t, exitNoMatch, code, errs)
+		require.Contains(t, errs, `type:"sale" and the field name = "Ann Lee" and the field cents > "5"`)
+	}
+
+	for message, arguments := range map[string][]string{
+		"no closing quote":    {`name="Ann`},
+		"two channels":        {"a", "channel:b"},
+		"two values for type": {"type:x", "--type", "y"},
+	} {
+		code, _, errs := cli(t, searchFake(t, `{}`, `{}`), "", append([]string{"search"}, arguments...)...)
+		require.Equal(t, exitUsage, code, errs)
+		require.Contains(t, errs, message)
+	}
+}
+
 func TestASearchTermIsAWordAFieldOrAnExpression(t *testing.T) {
 	for _, want := range []client.SearchOptions{
 		{Word: "4711"}, {Word: "ada@example.com"}, {Word: "YWJj=="}, {Word: "event.created"}, {Word: "https://x.example/?a=b"},

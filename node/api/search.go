@@ -43,7 +43,9 @@ func (a channelAPI) search(r *http.Request) (apitype.SearchResult, *problem) {
 
 	q.ChannelIndex = ch.Index
 	if _, ok := a.deps.Machine.EmitterNamed(ch.Index, q.Emitter); q.Emitter != "" && !ok {
-		return apitype.SearchResult{}, badRequest(fmt.Sprintf("emitter %.64q: channel %s has no such emitter", q.Emitter, ch.Name))
+		prob := badRequest(fmt.Sprintf("emitter %.64q: channel %s has no such emitter", q.Emitter, ch.Name))
+		prob.Field = "emitter"
+		return apitype.SearchResult{}, prob
 	}
 
 	// The values may be parts of payloads, so the record has only the names, which the route has checked.
