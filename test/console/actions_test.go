@@ -176,7 +176,7 @@ func (s *story) searchAndTail(t *testing.T) {
 	b.press("main", "Send a test event…")
 	b.fill("details [name=data]", `{"greeting": "from the browser"}`)
 	b.click("details form", "Send")
-	b.shows("Accepted 1 event", "penstock.test", `"greeting": "from the browser"`)
+	b.shows("orders has accepted the test event", "penstock.test", `"greeting": "from the browser"`)
 
 	b.open(s.home + "events?channel=orders")
 	require.Equal(t, 1, eval[int](b, `[...document.querySelectorAll("main input")].filter(e => e.checkVisibility()).length`))

@@ -74,7 +74,13 @@ function update(part, fresh) {
   if (part.dataset.live === "tail") {
     if (fresh.querySelector("tr:not(.none)")) {
       part.querySelector(".none")?.remove();
-      part.prepend(...fresh.children);
+      const added = [];
+      for (const row of fresh.querySelectorAll("tr:not(.none)")) {
+        const shown = row.id && part.children.namedItem(row.id);
+        if (shown) shown.replaceWith(row);
+        else added.push(row);
+      }
+      part.prepend(...added);
     }
     while (part.children.length > maxTailRows) part.lastElementChild.remove();
   } else if (part.innerHTML !== fresh.innerHTML) {
