@@ -15,12 +15,13 @@ func (c *Client) WhoAmI(ctx context.Context) (apitype.Caller, error) {
 
 // AuditOptions select a page of the audit trail. A record must meet all criteria that are set.
 type AuditOptions struct {
-	Action   string // exact, or a prefix such as dlq.*
+	Action   string // exact, a prefix such as dlq.*, or a word such as pause; the Problem for an unknown one has Field "action"
 	Actor    string
-	Target   string // one of the record's IDs; a channel also matches its emitters and sources
+	Target   string // one of the record's IDs, or a prefix such as eu-*; a channel also matches its emitters and sources
 	Result   string // success, failure, rejected, timeout or unknown
 	OpenOnly bool   // only records without a result
 	Newest   bool   // newest first
+	Stale    bool   // read the node's local state, as Config.Stale does for all calls
 	Limit    int    // up to 1000, and 100 by default
 
 	// After and Before are exclusive bounds on Seq. To paginate, set them to Next and Before of the previous page.
@@ -40,6 +41,9 @@ func (c *Client) AuditPage(ctx context.Context, o AuditOptions) (apitype.AuditPa
 	})
 	if o.OpenOnly {
 		q.Set("open", "1")
+	}
+	if o.Stale {
+		q.Set("stale", "1")
 	}
 	if o.Newest {
 		q.Set("order", "newest")

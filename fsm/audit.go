@@ -201,6 +201,16 @@ func (m *Machine) AuditSize() (records, bytes, open int) {
 	return len(m.mu.audit.records), m.mu.audit.bytes, m.mu.audit.open
 }
 
+// AuditPruned reports whether the trail has dropped records.
+func (m *Machine) AuditPruned() bool {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+
+	// The numbers are consecutive from 1, and the newest record is never dropped.
+	records := m.mu.audit.records
+	return len(records) > 0 && records[len(records)-1].Seq > uint64(len(records))
+}
+
 func matches(pattern, s string) bool {
 	if prefix, ok := strings.CutSuffix(pattern, "*"); ok {
 		return strings.HasPrefix(s, prefix)

@@ -63,6 +63,7 @@ func TestOutcomeNeedsAnIntentAndTheFirstOneStays(t *testing.T) {
 func TestAuditIsBoundedAndNeverDropsAnOpenIntent(t *testing.T) {
 	r := newHarness(t)
 	first := r.applyIntent(1)
+	require.False(t, r.m.AuditPruned())
 
 	// The first intent stays open while closed records overfill the trail.
 	var commands []command.Command
@@ -82,6 +83,7 @@ func TestAuditIsBoundedAndNeverDropsAnOpenIntent(t *testing.T) {
 
 	_, ok = r.m.AuditOf(intentID(2))
 	require.False(t, ok, "the oldest closed records are dropped")
+	require.True(t, r.m.AuditPruned())
 
 	last := r.m.Audit(AuditQuery{Newest: true, Limit: 1})
 	require.EqualValues(t, MaxAuditRecords+500, last[0].Seq)

@@ -26,7 +26,9 @@ type AuditRecord struct {
 // AuditPage is one page of the audit trail. A full page has a cursor for the next one: Next, to pass as ?after=, if the
 // oldest record is listed first, or Before, to pass as ?before=, if the newest is.
 type AuditPage struct {
-	Next    uint64        `json:"next,omitempty"`
-	Before  uint64        `json:"before,omitempty"`
-	Records []AuditRecord `json:"records"`
+	Next   uint64 `json:"next,omitempty"`
+	Before uint64 `json:"before,omitempty"`
+	// PartlyDeleted means that the trail has dropped old records, which may have matched.
+	PartlyDeleted bool          `json:"partly_deleted,omitempty"`
+	Records       []AuditRecord `json:"records"`
 }

@@ -47,9 +47,13 @@ func (a *app) auditCommand() *cobra.Command {
 			}
 			defer c.Close()
 
-			records, err := newestAuditRecords(cmd.Context(), c, filter, limit)
+			records, partlyDeleted, err := newestAuditRecords(cmd.Context(), c, filter, limit)
 			if err != nil {
 				return err
+			}
+
+			if len(records) == 0 && partlyDeleted {
+				a.notef("No record matches. The trail has dropped its oldest records, so look for those in audit.jsonl on each node.")
 			}
 
 			if a.output == "csv" {
@@ -72,9 +76,9 @@ func (a *app) auditCommand() *cobra.Command {
 	}
 
 	c.Flags().IntVarP(&limit, "limit", "n", 50, "maximum number of records, or 0 for all")
-	c.Flags().StringVar(&filter.Action, "action", "", "show only this action, or those with a prefix such as channel.*")
+	c.Flags().StringVar(&filter.Action, "action", "", "show only this action, those with a prefix such as channel.*, or those with a word such as pause")
 	c.Flags().StringVar(&filter.Actor, "actor", "", "show only the actions of this token or identity")
-	c.Flags().StringVar(&filter.Target, "target", "", "show only actions on this channel, CHANNEL/EMITTER, node, job, event:ID, or id from a list")
+	c.Flags().StringVar(&filter.Target, "target", "", "show only actions on this channel, CHANNEL/EMITTER, node, job, event:ID, or id from a list; a final * matches any rest")
 	c.Flags().StringVar(&filter.Result, "result", "", "show only this result: "+strings.Join(auditResults, ", "))
 	c.Flags().Uint64Var(&filter.Before, "before", 0, "show only records that are older than the one with this `SEQ`")
 	c.Flags().BoolVar(&filter.OpenOnly, "open", false, "show only operations without an outcome")
@@ -96,23 +100,23 @@ func (a *app) printAuditCSV(records []apitype.AuditRecord) error {
 }
 
 // newestAuditRecords returns up to limit matching records, newest first. A limit of 0 returns all that the trail has kept.
-func newestAuditRecords(ctx context.Context, c *client.Client, query client.AuditOptions, limit int) ([]apitype.AuditRecord, error) {
+func newestAuditRecords(ctx context.Context, c *client.Client, query client.AuditOptions, limit int) (records []apitype.AuditRecord, partlyDeleted bool, err error) {
 	query.Newest = true
 	query.Limit = auditPageSize
 
-	records := []apitype.AuditRecord{}
+	records = []apitype.AuditRecord{}
 	for {
 		if limit > 0 {
 			query.Limit = min(limit-len(records), auditPageSize)
 		}
 		page, err := c.AuditPage(ctx, query)
 		if err != nil {
-			return nil, err
+			return nil, false, err
 		}
 
 		records = append(records, page.Records...)
 		if page.Before == 0 || (limit > 0 && len(records) >= limit) {
-			return records, nil
+			return records, page.PartlyDeleted, nil
 		}
 		query.Before = page.Before
 	}

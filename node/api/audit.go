@@ -120,7 +120,15 @@ func (a clusterAPI) listAudit(r *http.Request) (list[apitype.AuditPage], *proble
 	}
 
 	records := a.deps.Machine.Audit(q)
-	page := apitype.AuditPage{Records: []apitype.AuditRecord{}}
+	if len(records) == 0 {
+		if err := audit.CheckAction(a.deps.Machine, r.URL.Query().Get("action")); err != nil {
+			prob := badRequest(err.Error())
+			prob.Field = "action"
+			return list[apitype.AuditPage]{}, prob
+		}
+	}
+
+	page := apitype.AuditPage{Records: []apitype.AuditRecord{}, PartlyDeleted: a.deps.Machine.AuditPruned()}
 	switch {
 	case len(records) < q.Limit: // the last page has no cursor
 	case q.Newest:
@@ -140,8 +148,8 @@ func (a clusterAPI) listAudit(r *http.Request) (list[apitype.AuditPage], *proble
 
 func auditQueryOf(r *http.Request) (fsm.AuditQuery, *problem) {
 	v := r.URL.Query()
-	q := fsm.AuditQuery{Newest: v.Get("order") == "newest", OpenOnly: isOn(r, "open"), Action: v.Get("action")}
-	q.Match = audit.Filter{Actor: v.Get("actor"), Target: v.Get("target"), Result: v.Get("result")}.Matches
+	q := fsm.AuditQuery{Newest: v.Get("order") == "newest", OpenOnly: isOn(r, "open")}
+	q.Match = audit.Filter{Action: v.Get("action"), Actor: v.Get("actor"), Target: v.Get("target"), Result: v.Get("result")}.Matcher()
 
 	var err error
 	if q.Before, err = strconv.ParseUint(cmp.Or(v.Get("before"), "0"), 10, 64); err != nil {

@@ -138,3 +138,14 @@ func TestTheTrailIsFilteredAndPagedInBothDirections(t *testing.T) {
 		s.call("GET", "/v1/audit?"+query, "", as["ann"]).problem(400, "bad-request")
 	}
 }
+
+func TestTheAuditFilterKnowsTheActionOfEveryRoute(t *testing.T) {
+	s := newSurface(t)
+	for _, r := range s.api.table() {
+		s.call("GET", "/v1/audit?action="+r.action, "").ok(nil)
+	}
+
+	unknown := s.call("GET", "/v1/audit?action=puase", "").problem(400, "bad-request")
+	require.Equal(t, "action", unknown.Field)
+	require.Contains(t, unknown.Detail, "emitter.pause")
+}

@@ -6,10 +6,19 @@ import (
 	"strconv"
 
 	"penstock/client"
+	"penstock/client/apitype"
 )
 
 // MayAudit reports whether the caller may read the audit trail.
 func (v *visit) MayAudit() bool { return v.Caller.Has("operator", "") || v.Caller.Has("admin", "") }
+
+const auditPageRecords = 50
+
+type auditView struct {
+	apitype.AuditPage
+	Mistake string // what is wrong with the filters
+	Local   bool   // the records are this node's copy, because no leader has confirmed them
+}
 
 func (v *visit) audit() error {
 	before, err := strconv.ParseUint(cmp.Or(v.Param("before"), "0"), 10, 64)
@@ -22,17 +31,27 @@ func (v *visit) audit() error {
 		return err
 	}
 
-	page, err := v.api.AuditPage(v.ctx, client.AuditOptions{
+	o := client.AuditOptions{
 		Action: v.Param("action"),
 		Actor:  v.Param("actor"),
 		Target: v.Param("target"),
 		Result: v.Param("result"),
 		Newest: true,
-		Limit:  50,
+		Limit:  auditPageRecords,
 		Before: before,
-	})
-	if err != nil {
+	}
+
+	var view auditView
+	view.AuditPage, err = v.api.AuditPage(v.ctx, o)
+
+	// The trail is needed most during an outage, to see what was changed before it.
+	if err != nil && problemOf(err).Status == http.StatusServiceUnavailable {
+		o.Stale, view.Local = true, true
+		view.AuditPage, err = v.api.AuditPage(v.ctx, o)
+	}
+
+	if view.Mistake, err = mistakeOf(err); err != nil {
 		return err
 	}
-	return v.show("audit", "Audit trail", page)
+	return v.show("audit", "Audit trail", view)
 }

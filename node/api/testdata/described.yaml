@@ -438,9 +438,9 @@ operations:
       query after: {description: The field next of the page before., type: integer, format: int64, minimum: 0}
       query before: {description: The field before of the page before., type: integer, format: int64, minimum: 0}
       query open: {description: Only the actions without an outcome.}
-      query action: {description: "One action, or a prefix such as dlq.*."}
+      query action: {description: "One action, a prefix such as dlq.*, or a word such as pause. One that does not exist gets 400.", example: dlq.*}
       query actor: {description: The name of a caller.}
-      query target: {description: "A channel, a node or an id."}
+      query target: {description: "A channel, a node, an id, or a prefix such as eu-*."}
       query result: {description: The outcome.}
   GET /v1/tokens: {id: listTokens, tag: status, summary: List the tokens with their expiry and last use}
   GET /v1/whoami: {id: whoAmI, tag: status, summary: Show the caller's name and roles}
