@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"penstock/client/apitype"
@@ -13,6 +14,14 @@ import (
 
 // SearchSyntax is a sentence with examples of what [ParseSearch] reads.
 const SearchSyntax = `A search can have one word or phrase, followed by conditions such as order=4711, name="Ann Lee", cents>100 and type:order.paid.`
+
+const (
+	// maxFilterBytes is the longest expression that a node accepts.
+	maxFilterBytes = 4096
+
+	// maxSearchBytes leaves room for other terms beside such an expression. It bounds the time spent looking for closing quotes.
+	maxSearchBytes = maxFilterBytes + 1024
+)
 
 // ParsedSearch is a search that a user has typed.
 type ParsedSearch struct {
@@ -36,6 +45,10 @@ type ParsedSearch struct {
 // The error is meant for the user. The result has only criteria that nodes of 0.3.0 know, because conditions that don't fit
 // into Field become part of Filter.
 func ParseSearch(text string, base SearchOptions) (ParsedSearch, error) {
+	if len(text) > maxSearchBytes {
+		return ParsedSearch{}, fmt.Errorf("the search has %d bytes, but can have at most %d", len(text), maxSearchBytes)
+	}
+
 	p := searchParser{typedText: scanText(text), out: ParsedSearch{SearchOptions: base, text: text}}
 	if err := p.parse(); err != nil {
 		return ParsedSearch{}, err
@@ -265,7 +278,12 @@ func (p *searchParser) addCondition(typed typedCondition) error {
 	case !c.comparable():
 		return fmt.Errorf("%.64q needs a number such as 149.9 or a date such as 2026-01-31 after %s; %s", whole, c.operator, quoteAdvice)
 	}
-	p.means("the field %s %s %q", c.path, c.operator, c.value)
+
+	shown := strconv.Quote(c.value)
+	if numberValue.MatchString(c.value) {
+		shown = c.value
+	}
+	p.means("the field %s %s %s", c.path, c.operator, shown)
 
 	// A request has only one Field, which is faster than an expression.
 	if c.operator == "=" && p.out.Field == "" && !strings.Contains(c.path, "=") {
@@ -276,7 +294,11 @@ func (p *searchParser) addCondition(typed typedCondition) error {
 	if strings.Count(c.path, ".") >= maxPathNames {
 		return fmt.Errorf("the field %.64q is nested more than %d levels deep; write an expression that begins with data", c.path, maxPathNames)
 	}
+
 	p.addFilter(c.expression())
+	if len(p.out.Filter) > maxFilterBytes {
+		return errors.New("the search has too many conditions, or too long ones; leave some out")
+	}
 	return nil
 }
 

@@ -89,6 +89,9 @@ var mistypedSearches = map[string]string{
 	`"a" "b"`:          "only one word",
 	"a type:b c":       "only one word",
 	"a.b.c.d.e.f.g>1":  "levels deep",
+
+	strings.Repeat("a>1 ", 50):  "too many conditions",
+	strings.Repeat(`"a `, 2000): "at most",
 }
 
 func TestASearchIsReadAsItWasMeant(t *testing.T) {
@@ -149,7 +152,10 @@ func FuzzParseSearch(f *testing.F) {
 			t.Errorf("%q: got %+v", text, s)
 		}
 
-		// Any text can be searched for in quotes.
+		// Any text can be searched for in quotes, unless it is too long.
+		if len(text) > maxFilterBytes/2 {
+			return
+		}
 		quoted := `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`).Replace(text) + `"`
 		s, err = ParseSearch("a="+quoted, SearchOptions{})
 		if err != nil || s.SearchOptions != (SearchOptions{Field: "a=" + text}) {

@@ -68,7 +68,7 @@ func TestSearchTakesTheSyntaxOfTheConsole(t *testing.T) {
 		f := searchFake(t, `{"events":[{"position":"9.0","id":"e9"}]}`, `{}`)
 		code, _, errs := cli(t, f, "", append([]string{"search"}, arguments...)...)
 		require.Equal(t, exitNoMatch, code, errs)
-		require.Contains(t, errs, `type:"sale" and the field name = "Ann Lee" and the field cents > "5"`)
+		require.Contains(t, errs, `type:"sale" and the field name = "Ann Lee" and the field cents > 5`)
 	}
 
 	for message, arguments := range map[string][]string{
