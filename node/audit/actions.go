@@ -33,8 +33,8 @@ func CheckAction(m *fsm.Machine, typed string) error {
 	if len(recorded) > 0 {
 		return nil
 	}
-	return fmt.Errorf("there is no action %.64q; use a word such as pause or replay, a prefix such as dlq.*, or one of %s",
-		typed, strings.Join(actions, ", "))
+	return fmt.Errorf("there is no action %.64q; to find a channel, filter by target, and otherwise use a word such as pause, "+
+		"a prefix such as dlq.*, or one of %s", typed, strings.Join(actions, ", "))
 }
 
 type actionPattern string
