@@ -9,7 +9,7 @@ func filterOf(path, operator, value string) string {
 	return condition{path, operator, value}.expression()
 }
 
-// The tests of package search run the expressions that conditions become.
+// The tests of the command line run the expressions that conditions become.
 var searchTexts = map[string]SearchOptions{
 	"":                        {},
 	" 4711\u00a0":             {Word: "4711"},

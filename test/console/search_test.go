@@ -2,10 +2,10 @@ package console
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"slices"
 	"strings"
 	"testing"
@@ -17,6 +17,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/testkit/systems"
+	"penstock/internal/testkit/wait"
 )
 
 // searches is one cluster and one browser. Each step has channels of its own, except that the last one ends the majority.
@@ -361,10 +362,14 @@ func (s *searches) auditWithoutLeader(t *testing.T) {
 	s.Nodes[2].Kill()
 
 	// The node may rely on its lease for a moment longer.
-	address := s.home + "audit?" + url.Values{"action": {"channel.put"}}.Encode()
-	s.b.until(fmt.Sprintf(`fetch(%q).then(r => r.text()).then(page => window.outage = /leader/.test(page)), window.outage`, address))
+	wait.For(t, "the page notices the outage", func() error {
+		s.b.open(s.home + "audit?action=channel.put")
+		if page := s.b.text(); !strings.Contains(page, "leader") {
+			return errors.New(page)
+		}
+		return nil
+	})
 
-	s.b.open(address)
 	s.b.shows("channel.put", "may lack the latest records")
 	require.NotContains(t, s.b.text(), "stale")
 }

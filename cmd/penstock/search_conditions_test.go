@@ -1,4 +1,4 @@
-package search
+package main
 
 import (
 	"encoding/json"
@@ -14,8 +14,8 @@ import (
 	"penstock/internal/spec"
 )
 
-// evaluate runs the expression that the client builds from a condition when Field is already taken.
-func evaluate(t *testing.T, condition, data string) expr.Result {
+// verdictOfCondition runs the expression that the client builds from a condition when Field is already taken.
+func verdictOfCondition(t *testing.T, condition, data string) expr.Result {
 	parsed, err := client.ParseSearch(condition, client.SearchOptions{Field: "taken=1"})
 	require.NoError(t, err)
 	require.LessOrEqual(t, len(parsed.Filter), spec.MaxFilterBytes)
@@ -30,16 +30,17 @@ func TestAConditionMatchesAsAFieldDoes(t *testing.T) {
 		"in":1,"if":1,"true":1,"size":1,"length":1,"a-b":1,
 		"items":[{"sku":"A"},7,{"other":1},{"sku":"B","tags":["x","y"]}],"attrs":{"http.status":500},"data":{"id":"in"},
 		"a":{"b":{"c":{"d":{"e":{"f":1}}}}}}`
-	e := event.Event{Data: []byte(data), DataKind: event.DataJSON, DataContentType: "application/json"}
 
-	for _, condition := range strings.Fields(`order=4711 order=4712 text=4711 zip=007 zip=7 price=12.5 paid=true paid=false none=null
-		big=123456789012345678901234 big=123456789012345678901235 items.sku=B items.sku=C items.tags=y items=7 order.id=1 missing=1
-		attrs.http.status=500 data.order=4711 data.id=in data.id=out a.b.c.d.e.f=1 attrs=1 none=1 none.x=1 missing=null
-		in=1 if=1 true=1 size=1 length=1 a-b=1`) {
-		path, value, _ := strings.Cut(condition, "=")
-		result := evaluate(t, condition, data)
-		require.NotEqual(t, expr.Failed, result.Verdict, "%s: %s", condition, result.Reason)
-		require.Equal(t, Field{path, value}.matches(&e), result.Verdict == expr.Match, condition)
+	for want, conditions := range map[expr.Verdict]string{
+		expr.Match: `order=4711 text=4711 zip=007 price=12.5 paid=true none=null big=123456789012345678901234 items.sku=B items.tags=y
+			items=7 attrs.http.status=500 data.order=4711 data.id=in a.b.c.d.e.f=1 in=1 if=1 true=1 size=1 length=1 a-b=1`,
+		expr.NoMatch: `order=4712 zip=7 paid=false big=123456789012345678901235 items.sku=C order.id=1 missing=1 data.id=out attrs=1
+			none=1 none.x=1 missing=null`,
+	} {
+		for condition := range strings.FieldsSeq(conditions) {
+			result := verdictOfCondition(t, condition, data)
+			require.Equal(t, want, result.Verdict, "%s: %s", condition, result.Reason)
+		}
 	}
 }
 
@@ -50,13 +51,13 @@ func TestAComparisonTakesNumbersAndDates(t *testing.T) {
 		"big>9007199254740992": true, "items.n>5": true, "items.n>9": false, "name!=Bob": true, "name!=Ann": false, "missing!=1": false,
 		"at>2026-01-30": true, "at>2026-01-31": false, "at<=2026-01-31": true,
 	} {
-		result := evaluate(t, condition, data)
+		result := verdictOfCondition(t, condition, data)
 		require.NotEqual(t, expr.Failed, result.Verdict, "%s: %s", condition, result.Reason)
 		require.Equal(t, want, result.Verdict == expr.Match, condition)
 	}
 
-	require.Equal(t, "cnts", evaluate(t, "cnts>1", data).Missing)
-	require.Equal(t, expr.Failed, evaluate(t, "name>1", data).Verdict)
+	require.Equal(t, "cnts", verdictOfCondition(t, "cnts>1", data).Missing)
+	require.Equal(t, expr.Failed, verdictOfCondition(t, "name>1", data).Verdict)
 }
 
 func FuzzTheTextOfAConditionStaysText(f *testing.F) {
@@ -72,7 +73,7 @@ func FuzzTheTextOfAConditionStaysText(f *testing.F) {
 		data, err := json.Marshal(map[string]string{"same": value, "other": value + "x"})
 		require.NoError(t, err)
 
-		require.Equal(t, expr.Match, evaluate(t, "same="+quoted, string(data)).Verdict)
-		require.NotEqual(t, expr.Match, evaluate(t, "other="+quoted, string(data)).Verdict)
+		require.Equal(t, expr.Match, verdictOfCondition(t, "same="+quoted, string(data)).Verdict)
+		require.NotEqual(t, expr.Match, verdictOfCondition(t, "other="+quoted, string(data)).Verdict)
 	})
 }
