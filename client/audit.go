@@ -21,7 +21,6 @@ type AuditOptions struct {
 	Result   string // success, failure, rejected, timeout or unknown
 	OpenOnly bool   // only records without a result
 	Newest   bool   // newest first
-	Stale    bool   // read the node's local state, as Config.Stale does for all calls
 	Limit    int    // up to 1000, and 100 by default
 
 	// After and Before are exclusive bounds on Seq. To paginate, set them to Next and Before of the previous page.
@@ -41,9 +40,6 @@ func (c *Client) AuditPage(ctx context.Context, o AuditOptions) (apitype.AuditPa
 	})
 	if o.OpenOnly {
 		q.Set("open", "1")
-	}
-	if o.Stale {
-		q.Set("stale", "1")
 	}
 	if o.Newest {
 		q.Set("order", "newest")

@@ -17,7 +17,6 @@ const auditPageRecords = 50
 type auditView struct {
 	apitype.AuditPage
 	Mistake string // what is wrong with the filters
-	Local   bool   // the records are this node's copy, because no leader has confirmed them
 }
 
 func (v *visit) audit() error {
@@ -43,13 +42,6 @@ func (v *visit) audit() error {
 
 	var view auditView
 	view.AuditPage, err = v.api.AuditPage(v.ctx, o)
-
-	// The trail is needed most during an outage, to see what was changed before it.
-	if err != nil && problemOf(err).Status == http.StatusServiceUnavailable {
-		o.Stale, view.Local = true, true
-		view.AuditPage, err = v.api.AuditPage(v.ctx, o)
-	}
-
 	if view.Mistake, err = mistakeOf(err); err != nil {
 		return err
 	}

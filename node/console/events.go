@@ -164,16 +164,15 @@ func (v *visit) likelyChannel(all []string) string {
 
 func (v *visit) search(view *eventsView) error {
 	// A key or an id may really end with a space.
-	trimmed := func(name string) string { return strings.TrimSpace(v.Param(name)) }
 	parsed, err := v.parseSearch(client.SearchOptions{
-		Type:    trimmed("type"),
+		Type:    v.filter("type"),
 		Key:     v.Param("key"),
 		ID:      v.Param("id"),
-		Filter:  trimmed("filter"),
-		Since:   trimmed("since"),
-		Until:   trimmed("until"),
-		State:   trimmed("state"),
-		Emitter: trimmed("emitter"),
+		Filter:  v.filter("filter"),
+		Since:   v.timeFilter("since"),
+		Until:   v.timeFilter("until"),
+		State:   v.filter("state"),
+		Emitter: v.filter("emitter"),
 	})
 	if err != nil {
 		return err

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -41,13 +42,12 @@ func (v *visit) selector() apitype.Selector {
 func (v *visit) typedSelector() (apitype.Selector, error) {
 	s := v.selector()
 	s.Channel, s.Emitter, s.Error = v.filter("channel"), v.filter("emitter"), v.filter("error")
-	if s.Since == "" {
-		return s, nil
-	}
+	s.Since, s.Until = v.timeFilter("since"), v.timeFilter("until")
 
-	since, err := v.typedTime("since", "")
-	s.Since = since.Query
-	return s, err
+	if denied := v.Needs("consumer", s.Channel); s.Key != "" && denied != "" {
+		return s, rejection(http.StatusBadRequest, "You can’t filter by order key. "+denied)
+	}
+	return s, nil
 }
 
 func selectorPairs(s apitype.Selector) []string {
@@ -129,12 +129,11 @@ func (v *visit) deadLetters() error {
 	if err == nil {
 		view.Groups, err = v.api.Groups(v.ctx, selector)
 	}
-	if isMistake(err) {
-		view.Mistake = sentences(problemOf(err).Detail)
-		return v.show("dead-letters", "This filter can’t be used", view)
-	}
-	if err != nil {
+	if view.Mistake, err = mistakeOf(err); err != nil {
 		return err
+	}
+	if view.Mistake != "" {
+		return v.show("dead-letters", "This filter can’t be used", view)
 	}
 
 	for _, g := range view.Groups.Groups {

@@ -34,10 +34,12 @@ func problemOf(err error) *client.Problem {
 	return &client.Problem{Problem: apitype.Problem{Status: http.StatusBadGateway, Detail: strings.TrimPrefix(err.Error(), inProcess+": ")}}
 }
 
-// isMistake reports whether the API has refused what a person has entered, so that the page should show the form again.
-func isMistake(err error) bool {
-	p, ok := client.AsProblem(err)
-	return ok && (p.Status == http.StatusBadRequest || p.Status == http.StatusNotFound || p.Status == http.StatusForbidden)
+// mistakeOf separates a mistake in what the user has typed, which the page shows beside the text, from other errors.
+func mistakeOf(err error) (mistake string, other error) {
+	if p, ok := client.AsProblem(err); ok && (p.Status == http.StatusBadRequest || p.Status == http.StatusNotFound) {
+		return p.Detail, nil
+	}
+	return "", err
 }
 
 type problemView struct {

@@ -55,7 +55,7 @@ func (v *visit) previewRange() error {
 	view.Open = v.rangeAction(v.stateOf(view.Channel), view.Channel, view.Emitter)
 	if view.Open.Denied == "" && v.query.Has("since") {
 		if err := v.countRange(&view); err != nil {
-			view.Mistake = sentences(problemOf(err).Detail)
+			view.Mistake = problemOf(err).Detail
 		}
 	}
 	return v.show("range", "Replay a range to "+view.Channel+" / "+view.Emitter, view)
@@ -131,26 +131,17 @@ func (v *visit) rangeRequest() (apitype.JobRequest, error) {
 
 // pastTime returns the time in a parameter, in the API's format. It needs the status, whose time an age counts back from.
 func (v *visit) pastTime(name, fallback string) (string, error) {
-	m, err := v.typedTime(name, fallback)
+	text := cmp.Or(v.filter(name), fallback)
+	m, err := moment.Parse(text)
 	switch {
 	case err != nil:
-		return "", err
+		return "", fmt.Errorf("%s: got %.64q, %w", name, text, err)
 	case m.IsAge():
 		return apitype.Timestamp(m.Before(v.Status.At).UnixNano()), nil
 	case name == "until" && m.Before(v.Status.At).After(v.Status.At):
 		return apitype.Timestamp(v.Status.At.UnixNano()), nil
 	}
 	return m.Query, nil
-}
-
-// typedTime reads a parameter in any form that the command line takes for a time.
-func (v *visit) typedTime(name, fallback string) (moment.Moment, error) {
-	text := cmp.Or(v.filter(name), fallback)
-	m, err := moment.Parse(text)
-	if err != nil {
-		return m, rejection(http.StatusBadRequest, fmt.Sprintf("%s: got %.64q, %s", name, text, err))
-	}
-	return m, nil
 }
 
 func rangeCommand(r apitype.JobRequest) string {
@@ -183,7 +174,7 @@ func (v *visit) replayRange() error {
 
 	request, err := v.rangeRequest()
 	if err != nil {
-		return err
+		return rejection(http.StatusBadRequest, err.Error())
 	}
 	request.Reason = v.field("reason")
 

@@ -23,14 +23,6 @@ func (v *visit) parseSearch(filters client.SearchOptions) (client.ParsedSearch, 
 	return parsed, nil
 }
 
-// mistakeOf separates a mistake in what the user has typed, which the page shows beside the text, from other errors.
-func mistakeOf(err error) (mistake string, other error) {
-	if p, ok := client.AsProblem(err); ok && p.Status == http.StatusBadRequest {
-		return p.Detail, nil
-	}
-	return "", err
-}
-
 // readingOf explains a search that has found nothing. It returns "" if no text was typed.
 func readingOf(parsed client.ParsedSearch) string {
 	if parsed.Reading() == "" {

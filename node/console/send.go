@@ -41,7 +41,7 @@ func (v *visit) testEventFormOf(c apitype.Channel) testEventForm {
 	var s spec.Channel
 	_ = json.Unmarshal(c.Spec, &s)
 
-	if denied := v.Needs("producer", c.Name); denied != "" {
+	if denied := cmp.Or(v.Needs("producer", c.Name), v.needsLeader()); denied != "" {
 		return testEventForm{Denied: denied}
 	}
 	if s.Inbound != nil {

@@ -370,6 +370,6 @@ func (s *searches) auditWithoutLeader(t *testing.T) {
 		return nil
 	})
 
-	s.b.shows("channel.put", "may lack the latest records")
+	s.b.shows("channel.put", "This page may be out of date")
 	require.NotContains(t, s.b.text(), "stale")
 }
