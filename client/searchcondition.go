@@ -16,7 +16,9 @@ var (
 	celName      = regexp.MustCompile(`^[A-Za-z_]\w*$`)
 
 	numberValue = regexp.MustCompile(`^-?(?:0|[1-9]\d*)(?:\.\d+)?$`)
-	dateValue   = regexp.MustCompile(`^\d{4}-\d\d(?:-\d\d(?:[T ]\d[\d:.Z+-]*)?)?$`)
+
+	// A date has no time of day, because times don't sort as text once their zones or precisions differ.
+	dateValue = regexp.MustCompile(`^\d{4}-\d\d(?:-\d\d)?$`)
 )
 
 // condition compares a field of the data with a value.

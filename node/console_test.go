@@ -170,6 +170,10 @@ func TestALinkFromAnotherSiteRunsNoSearchAndNamesNoForeignChannel(t *testing.T) 
 		linked := s.visit(search, nil, "Sec-Fetch-Site", "cross-site", "Sec-Fetch-Dest", "document").html
 		require.NotContains(t, linked, "visa4111")
 		require.Contains(t, linked, "Press Search")
+		for _, guess := range []string{"dead-letters?channel=orders&key=k", "range?channel=orders&emitter=out&since=1h&key=k"} {
+			require.Contains(t, s.visit(guess, nil, "Sec-Fetch-Site", "cross-site", "Sec-Fetch-Dest", "document").html, "from another site")
+		}
+		require.Contains(t, s.visit("events?channel=orders&q=since:2020-01-01", nil).html, "visa4111")
 		require.Equal(t, http.StatusNotFound, s.visit("events?channel=--addr=evil:1&before=x", nil).StatusCode)
 	})
 }

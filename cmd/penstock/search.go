@@ -15,6 +15,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/humanize"
+	"penstock/internal/moment"
 )
 
 // errNoMatch sets the exit code of a search that completed without a match. The message has already been printed.
@@ -162,6 +163,7 @@ func parseSearchTerms(t target, terms []string, flags client.SearchOptions) (cli
 		return parsed, err
 	}
 
+	parsed.Since, parsed.Until = moment.Range(parsed.Since, parsed.Until, time.Now())
 	parsed.Channel = cmp.Or(parsed.Channel, t.channel)
 	if t.channel != "" && parsed.Channel != t.channel {
 		return parsed, fmt.Errorf("the search names two channels, %s and %.64q; leave out both to search all", t.channel, parsed.Channel)

@@ -51,10 +51,8 @@ func (a *app) resolveTimes(cmd *cobra.Command) (err error) {
 			return
 		}
 
-		// Nodes refuse an end in the future, which is usually a typo. Tomorrow's date is the way to include today.
-		if flag.Name == "until" && m.IsTomorrow(time.Now()) {
-			*value = "0s"
-			return
+		if flag.Name == "until" {
+			m = m.AsEnd(time.Now())
 		}
 
 		// Some readers expect an end to include its day. Leaving the day out is the reading that destroys and resends less.

@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"strings"
 	"unicode"
+	"unicode/utf16"
 )
 
 // Hidden reports whether a character has no shape, or changes how its neighbours look.
@@ -13,6 +14,14 @@ func Hidden(r rune) bool {
 		return r < ' ' && r != '\n' && r != '\t'
 	}
 	return unicode.In(r, unicode.Cc, unicode.Cf, unicode.Zl, unicode.Zp)
+}
+
+// EscapeJSON returns JSON's escape for a character, which is a surrogate pair beyond U+FFFF.
+func EscapeJSON(r rune) (escape string) {
+	for _, unit := range utf16.AppendRune(nil, r) {
+		escape += fmt.Sprintf(`\u%04x`, unit)
+	}
+	return escape
 }
 
 var plainWord = regexp.MustCompile(`^[\w./:,+@-]+$`)

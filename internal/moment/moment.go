@@ -56,6 +56,27 @@ func Parse(text string) (Moment, error) {
 	return Moment{}, errNoTime
 }
 
+// Range returns the start and the end of a period as nodes read them. It leaves a text that is no time for the node to refuse.
+func Range(since, until string, now time.Time) (start, end string) {
+	if m, err := Parse(since); err == nil {
+		since = m.Query
+	}
+	if m, err := Parse(until); err == nil {
+		until = m.AsEnd(now).Query
+	}
+	return since, until
+}
+
+// AsEnd returns the moment as the end of a period. Nodes refuse an end in the future, which is usually a typo, but tomorrow's
+// date is the way to include today, so it means now.
+func (m Moment) AsEnd(now time.Time) Moment {
+	isTomorrow := m.IsDate && m.at.After(now) && !m.at.AddDate(0, 0, -1).After(now)
+	if isTomorrow {
+		return Moment{Query: "0s"}
+	}
+	return m
+}
+
 // IsAge reports whether the moment is a distance from now.
 func (m Moment) IsAge() bool { return m.at.IsZero() }
 
@@ -73,9 +94,4 @@ func (m Moment) After(now time.Time) time.Time {
 		return now.Add(m.distance)
 	}
 	return m.at
-}
-
-// IsTomorrow reports whether m is the date after that of now in UTC.
-func (m Moment) IsTomorrow(now time.Time) bool {
-	return m.IsDate && m.at.After(now) && !m.at.AddDate(0, 0, -1).After(now)
 }

@@ -317,20 +317,17 @@ func (v *visit) applied(result apitype.Applied) error {
 	}
 
 	// The losses can be more than the preview showed.
-	var sentences []string
+	var losses []string
 	if result.Discarded > 0 {
-		sentences = append(sentences, "Discarded "+humanize.Count(result.Discarded, "event")+".")
+		losses = append(losses, "Discarded "+humanize.Count(result.Discarded, "event"))
 	}
 	if result.AbortedJobs > 0 {
-		sentences = append(sentences, "Aborted "+humanize.Count(result.AbortedJobs, "job")+".")
-	}
-	for _, warning := range result.Warnings {
-		sentences = append(sentences, humanize.Sentence(warning))
+		losses = append(losses, "Aborted "+humanize.Count(result.AbortedJobs, "job"))
 	}
 
 	return v.done(channelPage(result.Name), notice{
 		Title:   fmt.Sprintf("%s is now at version %d", result.Name, result.Version),
-		Text:    strings.Join(sentences, " "),
+		Text:    sentences(append(losses, result.Warnings...)...),
 		Command: applyCommand(result.Name),
 	})
 }

@@ -169,8 +169,8 @@ func (v *visit) search(view *eventsView) error {
 		Key:     v.Param("key"),
 		ID:      v.Param("id"),
 		Filter:  v.filter("filter"),
-		Since:   v.timeFilter("since"),
-		Until:   v.timeFilter("until"),
+		Since:   v.filter("since"),
+		Until:   v.filter("until"),
 		State:   v.filter("state"),
 		Emitter: v.filter("emitter"),
 	})

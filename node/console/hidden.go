@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
-	"unicode/utf16"
 
 	"penstock/internal/humanize"
 )
@@ -32,14 +31,7 @@ func visiblePage(page string) string {
 
 // visible replaces each hidden character with JSON's escape for it, such as \u202e. Data that is copied from a page thus keeps
 // its meaning.
-func visible(text string) string {
-	return replaceHidden(text, func(r rune) (escape string) {
-		for _, unit := range utf16.AppendRune(nil, r) {
-			escape += fmt.Sprintf(`\u%04x`, unit)
-		}
-		return escape
-	})
-}
+func visible(text string) string { return replaceHidden(text, humanize.EscapeJSON) }
 
 // characterReference returns HTML that a browser reads as exactly this character. A carriage return needs that.
 func characterReference(r rune) string {

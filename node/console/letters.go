@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"penstock/client/apitype"
+	"penstock/internal/browser"
 	"penstock/internal/humanize"
+	"penstock/internal/moment"
 )
 
 const (
@@ -42,9 +44,17 @@ func (v *visit) selector() apitype.Selector {
 func (v *visit) typedSelector() (apitype.Selector, error) {
 	s := v.selector()
 	s.Channel, s.Emitter, s.Error = v.filter("channel"), v.filter("emitter"), v.filter("error")
-	s.Since, s.Until = v.timeFilter("since"), v.timeFilter("until")
+	s.Since, s.Until = moment.Range(v.filter("since"), v.filter("until"), time.Now())
 
-	if denied := v.Needs("consumer", s.Channel); s.Key != "" && denied != "" {
+	if s.Key == "" {
+		return s, nil
+	}
+
+	// Another site could guess the keys of events by timing the response.
+	if browser.Foreign(v.r) {
+		return s, rejection(http.StatusBadRequest, "This filter may have come from another site. Press Filter to use it.")
+	}
+	if denied := v.Needs("consumer", s.Channel); denied != "" {
 		return s, rejection(http.StatusBadRequest, "You can’t filter by order key. "+denied)
 	}
 	return s, nil

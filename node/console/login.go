@@ -167,6 +167,12 @@ func (v *visit) showLogin(status int, view loginView) error {
 
 // redirectToLogin responds to a request that the API has rejected with 401.
 func (v *visit) redirectToLogin() {
+	// The script can't tell one redirect from another, and must be sure that the form has done nothing.
+	if v.r.Header.Get(submitHeader) != "" {
+		v.w.WriteHeader(http.StatusUnauthorized)
+		return
+	}
+
 	ended, next := "", ""
 	if v.requestCookie(sessionCookie) != nil {
 		ended = "1"

@@ -16,11 +16,17 @@ type notice struct {
 	Command           string
 }
 
+// These limits make a notice fit into its cookie.
+const (
+	maxNoticeText  = 600
+	maxNoticeQuote = 400
+)
+
 // done completes an action. It stores the notice and sends the browser to a page, so that a reload does not repeat the action.
 func (v *visit) done(page string, n notice) error {
 	n.Tone = cmp.Or(n.Tone, "delivered")
-	n.Text = shorten(n.Text, 600)
-	n.Quoted = shorten(n.Quoted, 400)
+	n.Text = shorten(n.Text, maxNoticeText)
+	n.Quoted = shorten(n.Quoted, maxNoticeQuote)
 
 	// The action has already happened, so a shorter notice is better than an error. The second attempt fails only on a node
 	// that cannot perform any action.

@@ -25,7 +25,7 @@ func outcomeOf(channel string, result apitype.ActionStatus) notice {
 	n := notice{Tone: "warn", Quoted: result.Detail}
 	switch result.Status {
 	case "delivered":
-		return notice{Title: subject + " was sent, and the destination accepted it"}
+		n.Title, n.Tone = subject+" was sent, and the destination accepted it", "delivered"
 	case "discarded":
 		return notice{Title: subject + " was discarded"}
 	case apitype.Cancelled:
@@ -40,7 +40,9 @@ func outcomeOf(channel string, result apitype.ActionStatus) notice {
 		n.Title = subject + " is already being sent, so this request changed nothing"
 	case apitype.TooLate:
 		n.Title = "It is too late to cancel the event, so it may still arrive"
-	case "resolved", "not_found", apitype.NotPending:
+	case "not_found":
+		n.Title = "No such dead letter was found, so this request changed nothing"
+	case "resolved", apitype.NotPending:
 		n.Title = subject + " was already delivered or discarded, so this request changed nothing"
 	default:
 		n.Title = "This action may or may not have succeeded"

@@ -99,7 +99,7 @@ func (v *visit) countRange(view *rangeView) error {
 	return nil
 }
 
-// rangeRequest reads the form. It turns ages into times and ends the range now at the latest, so that the replay covers the
+// rangeRequest reads the form. It turns ages into times, and ends an open range now, so that the replay covers the
 // period that was counted, however long the page has been open.
 func (v *visit) rangeRequest() (apitype.JobRequest, error) {
 	since, err := v.pastTime("since", "")
@@ -133,13 +133,15 @@ func (v *visit) rangeRequest() (apitype.JobRequest, error) {
 func (v *visit) pastTime(name, fallback string) (string, error) {
 	text := cmp.Or(v.filter(name), fallback)
 	m, err := moment.Parse(text)
-	switch {
-	case err != nil:
+	if err != nil {
 		return "", fmt.Errorf("%s: got %.64q, %w", name, text, err)
-	case m.IsAge():
+	}
+
+	if name == "until" {
+		m = m.AsEnd(v.Status.At)
+	}
+	if m.IsAge() {
 		return apitype.Timestamp(m.Before(v.Status.At).UnixNano()), nil
-	case name == "until" && m.Before(v.Status.At).After(v.Status.At):
-		return apitype.Timestamp(v.Status.At.UnixNano()), nil
 	}
 	return m.Query, nil
 }

@@ -9,6 +9,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/internal/humanize"
+	"penstock/internal/moment"
 )
 
 // searchTimeout limits a search of the events' data. The page then offers to continue.
@@ -20,6 +21,8 @@ func (v *visit) parseSearch(filters client.SearchOptions) (client.ParsedSearch, 
 	if err != nil {
 		return parsed, rejection(http.StatusBadRequest, capital(humanize.Sentence(err.Error())))
 	}
+
+	parsed.Since, parsed.Until = moment.Range(parsed.Since, parsed.Until, time.Now())
 	return parsed, nil
 }
 

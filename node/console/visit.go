@@ -18,7 +18,6 @@ import (
 	"penstock/internal/humanize"
 	"penstock/internal/limit/cores"
 	"penstock/internal/limit/semaphore"
-	"penstock/internal/moment"
 )
 
 // visit is one request from a browser. Templates get it as $, with the page's own values in View.
@@ -80,14 +79,6 @@ func (v *visit) Param(name string) string { return v.query.Get(name) }
 
 // filter returns a query parameter that a person has typed, without the spaces that copying adds.
 func (v *visit) filter(name string) string { return strings.TrimSpace(v.Param(name)) }
-
-// timeFilter is filter for a time, in any form that the command line takes. It leaves other text for the API to refuse.
-func (v *visit) timeFilter(name string) string {
-	if m, err := moment.Parse(v.filter(name)); err == nil {
-		return m.Query
-	}
-	return v.filter(name)
-}
 
 // Posted reports whether the page is the response to a form. The script then makes it safe to reload, and to go back to.
 func (v *visit) Posted() bool { return v.r.Method == http.MethodPost }

@@ -60,10 +60,10 @@ func (v *view) backups() (b apitype.Backup) {
 		Action: "cluster.backup",
 		Newest: true,
 		Limit:  1,
-		Match:  isCompleteBackup,
+		Match:  v.isForgottenBackup,
 	})
 	for _, r := range requested {
-		if at := time.Unix(0, r.At); at.After(b.Newest) {
+		if at := v.startOfDownload(&r); at.After(b.Newest) {
 			b.Newest = at.UTC()
 			b.Node = r.Targets[0]
 		}
@@ -73,9 +73,34 @@ func (v *view) backups() (b apitype.Backup) {
 	return b
 }
 
-// isCompleteBackup reports whether the record of a download says that a node has sent all of it.
-func isCompleteBackup(r *fsm.AuditRecord) bool {
-	return r.Result == fsm.AuditSuccess && len(r.Targets) > 0
+// isForgottenBackup reports whether a record is that of a complete download which its node can no longer report itself, because
+// it has restarted since, or doesn't respond.
+func (v *view) isForgottenBackup(r *fsm.AuditRecord) bool {
+	if r.Result != fsm.AuditSuccess || len(r.Targets) == 0 {
+		return false
+	}
+
+	for node, report := range v.reports {
+		if v.nameOf(node) == r.Targets[0] {
+			return time.Unix(0, r.At).Before(v.now.Add(-report.Uptime))
+		}
+	}
+	return true
+}
+
+// startOfDownload returns the time of a download's data. The result of a long one has a second record, from its end.
+func (v *view) startOfDownload(result *fsm.AuditRecord) time.Time {
+	first := v.deps.Machine.Audit(fsm.AuditQuery{
+		Action: result.Action,
+		Before: result.Seq,
+		Newest: true,
+		Limit:  1,
+		Match:  func(r *fsm.AuditRecord) bool { return r.RequestID == result.RequestID && r.Result == fsm.AuditUnknown },
+	})
+	if len(first) == 0 {
+		return time.Unix(0, result.At)
+	}
+	return time.Unix(0, first[0].At)
 }
 
 func (v *view) backupFindings(b apitype.Backup, channels int) (all []apitype.Finding) {

@@ -270,12 +270,12 @@ func (s *editing) readableTransform(t *testing.T) {
 
 func (s *editing) previewWithoutLeader(t *testing.T) {
 	b := s.b
-	b.press("main", "Preview changes")
-	b.until(`/leader|majority|The spec has/.test(document.querySelector("main").innerText)`)
+	b.click("main", "Preview changes")
+	require.Regexp(t, "leader|majority", b.text())
 	require.NotContains(t, b.text(), "The spec has")
 }
 
 func (s *editing) pageWithoutLeader(*testing.T) {
 	s.b.open(s.home + "channel?name=payments")
-	s.b.shows("/v1/channels/payments/events", "could not be loaded")
+	s.b.shows("/v1/channels/payments/events", "This page may be out of date")
 }

@@ -115,7 +115,7 @@ func (o *outage) clusterPage(t *testing.T) {
 	b.open(o.home + "cluster")
 	b.shows("Add a member", "Recent changes")
 
-	b.comesToShow("knows no leader")
+	b.comesToShow("This page may be out of date")
 	require.Empty(t, eval[[]string](b, `[...document.querySelectorAll("main form[method=post]")].map(form => form.action)`))
 }
 

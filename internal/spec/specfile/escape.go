@@ -5,7 +5,6 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"unicode/utf16"
 
 	"penstock/internal/humanize"
 )
@@ -57,9 +56,7 @@ func escapeJSON(text []byte) (escaped []byte) {
 			continue
 		}
 
-		for _, unit := range utf16.AppendRune(nil, r) {
-			escaped = fmt.Appendf(escaped, `\u%04x`, unit)
-		}
+		escaped = append(escaped, humanize.EscapeJSON(r)...)
 	}
 	return escaped
 }

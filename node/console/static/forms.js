@@ -23,7 +23,9 @@ function targetOf(event) {
 }
 
 // Otherwise a reload would send the form again, and the Back button would lead to the browser's error page.
-if ("posted" in document.documentElement.dataset) history.replaceState(null, "", document.referrer || "./");
+if ("posted" in document.documentElement.dataset) {
+  history.replaceState(null, "", document.referrer.startsWith(`${location.origin}/`) ? document.referrer : "./");
+}
 
 // The second click of a double click may land on the next page, where Pause has become Resume.
 addEventListener("click", (event) => {
@@ -56,11 +58,21 @@ function textFields(form) {
   return /** @type {(HTMLInputElement | HTMLTextAreaElement)[]} */ (Array.from(fields));
 }
 
+/**
+ * @param {HTMLFormElement} form
+ * @returns {Record<string, string>}
+ */
+function loadDraft(form) {
+  return JSON.parse(sessionStorage.getItem(draftKey(form)) ?? "{}");
+}
+
 /** @param {HTMLFormElement} form */
 function saveDraft(form) {
   if (!form.dataset.draft) return;
 
-  const values = Object.fromEntries(textFields(form).map((field) => [field.name, field.value]));
+  // Keep the fields that only another step of the form has.
+  const values = loadDraft(form);
+  for (const field of textFields(form)) values[field.name] = field.value;
   sessionStorage.setItem(draftKey(form), JSON.stringify(values));
 }
 
@@ -68,8 +80,7 @@ function saveDraft(form) {
 function restoreDraft(form) {
   if (!form.dataset.draft) return;
 
-  /** @type {Record<string, string>} */
-  const values = JSON.parse(sessionStorage.getItem(draftKey(form)) ?? "{}");
+  const values = loadDraft(form);
   const changed = textFields(form).filter((field) => field.name in values && values[field.name] !== field.defaultValue);
   if (changed.every((field) => field.type === "hidden")) return;
 
@@ -118,6 +129,12 @@ function showInPlace(page) {
   Object.assign(part("main").dataset, part("main", page).dataset); // They tell console.js whether to go on refreshing.
   document.title = page.title;
 
+  // This step may have fields that the earlier one lacked, such as a sample.
+  for (const form of document.forms) {
+    const draft = loadDraft(form);
+    for (const field of textFields(form)) field.value ||= draft[field.name] ?? "";
+  }
+
   const result = part("main .result") ?? part("main");
   result.tabIndex = -1;
   result.focus();
@@ -151,7 +168,7 @@ async function send(form, body) {
     return true;
   }
 
-  if (response.type === "opaqueredirect") {
+  if (response.status === 401) {
     refuse(part("#session-ended"));
   } else if (response.ok && page.querySelector("main")) {
     showInPlace(page);
@@ -163,20 +180,18 @@ async function send(form, body) {
 }
 
 /**
- * lock disables a form's buttons, and returns the function that undoes it. console.js refreshes nothing meanwhile.
+ * disable disables a form's buttons, and returns the function that enables them again.
  * @param {HTMLFormElement} form
  */
-function lock(form) {
+function disable(form) {
   const focused = document.activeElement;
   const buttons = Array.from(document.querySelectorAll("button")).filter(
     (button) => button.form === form && button.type === "submit" && !button.disabled,
   );
 
-  document.body.classList.add("sending");
   for (const button of buttons) button.disabled = true;
 
   return () => {
-    document.body.classList.remove("sending");
     for (const button of buttons) button.disabled = false;
     if (document.activeElement === document.body && focused instanceof HTMLElement) focused.focus();
   };
@@ -198,17 +213,20 @@ addEventListener("submit", async (event) => {
 
   part("#refusal").hidden = true;
   if ("download" in form.dataset) {
-    setTimeout(lock(form), downloadStartsWithin);
+    setTimeout(disable(form), downloadStartsWithin);
     return;
   }
 
   event.preventDefault();
   const fields = Array.from(new FormData(form, event.submitter), ([name, value]) => [name, String(value)]);
-  const unlock = lock(form);
-  saveDraft(form);
+  const enable = disable(form);
+  document.body.classList.add("sending"); // console.js refreshes nothing meanwhile.
 
   const leaving = await send(form, new URLSearchParams(fields));
-  if (!leaving) unlock();
+  if (leaving) return;
+
+  document.body.classList.remove("sending");
+  enable();
 });
 
 // The browser may bring a page back as it was left, with the buttons of a finished action.
