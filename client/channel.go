@@ -132,7 +132,9 @@ func (c *Client) PutPreviewed(
 	if compareErr != nil || len(same) == 0 {
 		return applied, err
 	}
-	same[0].Changed = preview.Changed
+
+	// Of two callers who create the same channel, only one may be told that it has done so.
+	same[0].Changed = preview.Changed && !o.IfAbsent
 	return same[0], nil
 }
 

@@ -13,7 +13,8 @@ import (
 )
 
 // SearchSyntax is a sentence with examples of what [ParseSearch] reads.
-const SearchSyntax = `A search can have one word or phrase, followed by conditions such as order=4711, name="Ann Lee", cents>100 and type:order.paid.`
+const SearchSyntax = `A search can have one word or phrase, followed by conditions such as order=4711, name="Ann Lee", cents>100 and type:order.paid. ` +
+	`To search for a text as it is, put it in double quotes.`
 
 const (
 	// maxFilterBytes is the longest expression that a node accepts.
@@ -125,6 +126,13 @@ func (p *searchParser) parse() error {
 	from := 0
 	for _, term := range p.findAll(namedTerm, span{0, len(p.text)}) {
 		name, value := term[1], term[2]
+
+		// After other text, a colon with a space is prose, as in a pasted "wrong type: text".
+		isSpaced := value.from > name.to+len(":")
+		if isSpaced && !p.trim(span{from, name.from}).empty() {
+			continue
+		}
+
 		if err := p.addStretch(span{from, name.from}); err != nil {
 			return err
 		}
@@ -160,7 +168,7 @@ func (p *searchParser) addNamed(nameAt, valueAt span) error {
 	case *option != "" && *option != value:
 		return fmt.Errorf("the search has two values for %s, %.64q and %.64q, but can have only one", name, *option, value)
 	case name == "state" && !slices.Contains(apitype.SearchStates(), value):
-		return fmt.Errorf("there is no state %.64q; use one of %s", value, strings.Join(apitype.SearchStates(), ", "))
+		return fmt.Errorf("there is no state %.64q; use one of %s, or %s", value, strings.Join(apitype.SearchStates(), ", "), quoteAdvice)
 	case name == "channel":
 		o.channelTerm = whole
 	}
@@ -274,7 +282,7 @@ func (p *searchParser) addCondition(typed typedCondition) error {
 	case valueAt.empty(), c.path == "":
 		return fmt.Errorf("%.64q needs a field and a value, as in order=4711; %s", whole, quoteAdvice)
 	case swappedOperator.MatchString(p.masked(valueAt)):
-		return fmt.Errorf("%.64q has an unknown operator; use =, !=, <, <=, > or >=", whole)
+		return fmt.Errorf("%.64q has an unknown operator; use =, !=, <, <=, > or >=, or put the value in double quotes", whole)
 	case !c.comparable():
 		return fmt.Errorf("%.64q needs a number such as 149.9 or a date such as 2026-01-31 after %s; %s", whole, c.operator, quoteAdvice)
 	}

@@ -21,6 +21,8 @@ var searchTexts = map[string]SearchOptions{
 	"YWJjZA==":                {Word: "YWJjZA=="},
 	"YWI=":                    {Word: "YWI="},
 	"YWJj==":                  {Word: "YWJj=="},
+	"wrong type: foo":         {Word: "wrong type: foo"},
+	"msg=wrong type: foo":     {Field: "msg=wrong type: foo"},
 	"user:17":                 {Word: "user:17"},
 	"event.created":           {Word: "event.created"},
 	"https://x.example/?a=b":  {Word: "https://x.example/?a=b"},

@@ -167,6 +167,8 @@ func (a delayedAPI) targetOf(ctx context.Context, r *http.Request, in body[apity
 	if prob := a.requireOperator(ctx, action, e.Channel); prob != nil {
 		return nil, prob
 	}
+
+	action.Targets = append(action.Targets, a.eventTargetAt(ctx, e.ChannelIndex, id.Seq)...)
 	return &delayedTarget{emitter: e, seq: id.Seq, action: action}, nil
 }
 

@@ -116,7 +116,7 @@ var (
 		"delivery":    append(apitype.SearchStates(), ""),
 		"order":       {"newest", "oldest", ""},
 		"state":       {"dead", "poison", "parked", "retrying", ""},
-		"result":      {"success", "failure", "rejected", "timeout", "unknown", ""},
+		"result":      {"success", "failure", "cancelled", "rejected", "timeout", "unknown", ""},
 	}
 )
 

@@ -20,6 +20,7 @@ import (
 	"penstock/node/audit"
 	"penstock/node/diagnose"
 	"penstock/node/dispatch/deadletter"
+	"penstock/node/storage/logread"
 )
 
 const (
@@ -183,6 +184,18 @@ func (a deadLetterAPI) lookUp(ids []string) (named namedLetters) {
 	slices.Sort(named.emitters)
 	named.emitters = slices.Compact(named.emitters)
 	return named
+}
+
+// eventTargetAt names one event of a channel for the audit trail. It returns nothing if the log no longer has the event.
+func (a *backend) eventTargetAt(ctx context.Context, channelIndex, seq uint64) (targets []string) {
+	applied, _ := a.deps.Machine.Applied()
+	_ = a.deps.Reader.Numbered(ctx, channelIndex, seq, applied, nil, func(n logread.Numbered) bool {
+		if e, err := n.Event(); err == nil && n.Seq == seq {
+			targets = []string{audit.EventTarget(e.ID)}
+		}
+		return false
+	})
+	return targets
 }
 
 // eventTargets names the letters' events for the audit trail, because the id of a dead letter means nothing once it is resolved.

@@ -63,15 +63,13 @@ type jobView struct {
 }
 
 // successOf returns what has really happened to the events that a job counts as delivered.
-func (v *visit) successOf(j apitype.Job) string {
-	if j.Kind == apitype.JobMove {
+func successOf(j apitype.Job) string {
+	switch {
+	case j.Kind == apitype.JobMove:
 		return "moved"
-	}
-
-	switch target := emitterIn(v.specOf(j.Channel), j.To); {
-	case target.Queue != nil:
+	case j.Deferred == apitype.JobQueues:
 		return "queued"
-	case target.Delays():
+	case j.Deferred == apitype.JobSchedules:
 		return "delivered or scheduled"
 	}
 	return "delivered"
@@ -83,7 +81,7 @@ func (v *visit) job() error {
 		return err
 	}
 
-	view := jobView{Job: j, Success: v.successOf(j)}
+	view := jobView{Job: j, Success: successOf(j)}
 	if isUnfinished(j) {
 		view.Actions = []action{v.controlAction(pauseVerb(j.State == "paused"), j), v.controlAction("cancel", j)}
 	}

@@ -18,7 +18,10 @@ type channelState struct {
 }
 
 func (v *visit) stateOf(channel string) channelState {
-	s := channelState{spec: v.specOf(channel)}
+	var s channelState
+	if c, err := v.api.Channel(v.ctx, channel); err == nil {
+		_ = json.Unmarshal(c.Spec, &s.spec) // The API returns only valid specs.
+	}
 
 	// Other callers have no button that works.
 	if !v.Caller.Has("operator", channel) {
@@ -29,14 +32,6 @@ func (v *visit) stateOf(channel string) channelState {
 	s.ledger = ledger.Emitters
 	s.jobs = v.unfinishedJobs(channel)
 	return s
-}
-
-// specOf returns the zero value if the spec can't be loaded.
-func (v *visit) specOf(channel string) (declared spec.Channel) {
-	if c, err := v.api.Channel(v.ctx, channel); err == nil {
-		_ = json.Unmarshal(c.Spec, &declared) // The API returns only valid specs.
-	}
-	return declared
 }
 
 // unfinishedJobs returns none if the jobs can't be loaded.

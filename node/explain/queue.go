@@ -11,6 +11,7 @@ import (
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
+	"penstock/internal/humanize"
 	"penstock/internal/spec"
 )
 
@@ -68,7 +69,7 @@ func (s *Service) explainQueued(em fsm.EmitterInfo, r fsm.RetryInfo, d *apitype.
 	}
 
 	if maxReceives > 0 && em.Semantics != spec.AtMostOnce {
-		d.Next += fmt.Sprintf("; gives up after %d receives", maxReceives)
+		d.Next += "; gives up after " + humanize.Count(maxReceives, "receive")
 		if r.Excused > 0 {
 			d.Next += fmt.Sprintf(", not counting %d behind an earlier event of its key", r.Excused)
 		}

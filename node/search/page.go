@@ -34,7 +34,7 @@ type page struct {
 	expression      *routing.SearchFilter // nil without a filter
 	states          *explain.States
 	counter         *counter
-	fieldNames      *fieldNames // nil without a field or a filter
+	fieldNames      *fieldNames // nil unless the search can tell whether any event has its field
 
 	out     apitype.SearchResult
 	listed  []explain.Listed // the events of out whose sequence numbers are known
@@ -62,7 +62,7 @@ func newPage(q Query, states *explain.States, counter *counter) *page {
 	switch {
 	case q.Field.Path != "":
 		p.fieldNames = newFieldNames(q.Field.Path)
-	case q.Filter != "":
+	case q.Filter != "" && q.Word == "": // With a word, the filter sees too few events to tell that none has a field.
 		p.fieldNames = new(fieldNames)
 	}
 	return p
@@ -134,7 +134,7 @@ func (p *page) match(ctx context.Context, it logread.Item) (e event.Event, resul
 	}
 
 	result, err = p.expression.Match(ctx, e)
-	if err == nil && q.Field.Path == "" {
+	if err == nil && q.Field.Path == "" && p.fieldNames != nil {
 		p.fieldNames.noteVerdict(&e, result.Missing)
 	}
 	return e, result, err
