@@ -159,8 +159,10 @@ func TestChannelsShowTheirHealthAndShortSpecs(t *testing.T) {
 		in.send(2, "order.paid")
 		time.Sleep(5 * time.Second)
 		require.NotContains(t, in.page("GET", "channels"), ">OK<")
-		require.NotContains(t, in.page("GET", "channel?name=orders&tab=spec"), "concurrency:")
-		require.Contains(t, in.page("GET", "channel?name=orders&tab=spec&defaults=1"), "concurrency:")
+
+		editable, defaults, _ := strings.Cut(in.page("GET", "channel?name=orders&tab=spec"), "</textarea>")
+		require.NotContains(t, editable, "concurrency:")
+		require.Contains(t, defaults, "concurrency:")
 		require.Contains(t, in.page("GET", "channel"), "- name: events")
 	})
 }

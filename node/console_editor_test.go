@@ -23,9 +23,9 @@ func TestTheEditorSaysThatAFilterWasNotTried(t *testing.T) {
 		browser := bubble.Client(t)
 		browser.Jar, _ = cookiejar.New(nil) // never fails
 		s := &site{running: in.running, home: "http://" + in.cfg.Node.HTTP + "/console/", browser: browser}
-		editor := "channel?" + url.Values{"name": {"orders"}, "etag": {apitype.ChannelETag(dryRun.Index, dryRun.Version)}}.Encode()
+		form := url.Values{"etag": {apitype.ChannelETag(dryRun.Index, dryRun.Version)}, "file": {`{"channels": [` + edited + `]}`}}
 
-		preview := s.visit(editor, url.Values{"file": {`{"channels": [` + edited + `]}`}}).html
+		preview := s.visit("channel?name=orders", form).html
 		require.Contains(t, preview, `name="seen"`)
 		require.Contains(t, preview, dryRun.Untried[0][1:])
 	})

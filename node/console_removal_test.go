@@ -27,14 +27,22 @@ func TestTheEditorReportsWhatARemovalHasReallyDiscarded(t *testing.T) {
 		}
 		send()
 
-		editor := "channel?" + url.Values{"name": {"leaving"}, "etag": {channel.ETag()}}.Encode()
-		form := url.Values{"file": {"channels: [{name: leaving, semantics: at-least-once, order: none}]"}, "discard": {"on"}}
-		preview := s.visit(editor, form).html
+		const editor = "channel?name=leaving"
+		form := url.Values{"etag": {channel.ETag()}, "file": {"channels: [{name: leaving, semantics: at-least-once, order: none}]"}}
+
+		// tick agrees to all that a page asks for, and returns the next page.
+		tick := func(page string) string {
+			for _, box := range regexp.MustCompile(`type="checkbox" name="(\w+)" value="(\w+)"`).FindAllStringSubmatch(page, -1) {
+				form.Set(box[1], box[2])
+			}
+			return s.visit(editor, form).html
+		}
+		preview := tick(s.visit(editor, form).html)
 		require.Contains(t, preview, "emitter e has 1 pending")
 		require.Contains(t, preview, "arrive in the meantime")
 
 		send()
-		form.Set("seen", regexp.MustCompile(`name="seen" value="(\w+)"`).FindStringSubmatch(preview)[1])
-		require.Contains(t, s.visit(editor, form).html, "Discarded 2 events")
+		form.Set("seen", regexp.MustCompile(`name="seen" value="([\w-]+)"`).FindStringSubmatch(preview)[1])
+		require.Contains(t, tick(preview), "Discarded 2 events")
 	})
 }

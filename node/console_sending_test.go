@@ -71,11 +71,12 @@ func TestSendNowSaysThatItSendsTheWholeBatch(t *testing.T) {
 		require.Len(t, delayed, 3)
 		before := in.page("GET", "emitter?channel=orders&name=billing")
 
-		after := in.postForm("delayed?do=send&id=" + url.QueryEscape(delayed[0].ID))
+		after := in.postForm("delayed?do=send&batched=1&id=" + url.QueryEscape(delayed[0].ID))
 		time.Sleep(2 * time.Second)
 
 		// One click has delivered all three events.
 		require.EqualValues(t, 3, ask[apitype.Emitter](in.running, "GET /v1/emitters/orders/billing", "").Ledger.Delivered)
+		require.Contains(t, before, "batched=1")
 		require.Contains(t, before, "together with any other events in its batch")
 		require.Contains(t, after, "Any other events in its batch")
 	})

@@ -300,7 +300,10 @@ func TestEveryPageShowsHostileTextAsTextBehindAProxy(t *testing.T) {
 			}
 		}
 
-		require.Subset(t, showing, map[string]bool{"": true, "find": true, "events": true, "event": true, "emitter": true, "dead-letters": true, "audit": true})
+		require.Subset(t, showing, map[string]bool{"": true, "events": true, "event": true, "emitter": true, "dead-letters": true, "audit": true})
+
+		// A field keeps the characters themselves, as references.
+		require.Contains(t, pages["find?q="+url.QueryEscape(hostileText)].html, `value="&lt;script&gt;x(&#34;&#39;&amp;&lt;/script&gt;&#8238;"`)
 	})
 }
 

@@ -150,7 +150,7 @@ func TestTheOverviewFitsATeam(t *testing.T) {
 
 		// The current one asks.
 		emitter := s.visit("emitter?channel=growth.mail&name=out", nil).html
-		require.Contains(t, emitter, "Resend the parked events")
+		require.Contains(t, emitter, "Resend 1 parked event")
 		s.visit(html.UnescapeString(retryForms.FindStringSubmatch(emitter)[1]), url.Values{})
 		time.Sleep(time.Second)
 

@@ -57,7 +57,8 @@ type Emitter struct {
 
 // AwaitsRetry reports whether the emitter has pending events that may have failed, which a retry would send at once.
 func (e Emitter) AwaitsRetry() bool {
-	return e.Ledger.Pending > 0 && (e.State != EmitterOK || e.Retrying > 0)
+	isOnlySlow := e.State == EmitterOK || e.State == EmitterBehind
+	return e.Ledger.Pending > 0 && (!isOnlySlow || e.Retrying > 0 || e.ParkedKeys > 0)
 }
 
 // EmitterList has emitters by channel, and then in the order of the spec.

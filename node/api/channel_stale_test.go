@@ -33,5 +33,5 @@ func TestAChannelNeedsAMajorityOnlyOnRequest(t *testing.T) {
 
 	s.get("/v1/channels/orders").ok(nil)
 	s.get("/v1/channels/orders?stale=1").ok(nil)
-	require.Contains(t, s.get("/v1/channels/orders?stale=0").problem(503, "no-leader").Detail, "--stale")
+	require.Contains(t, s.get("/v1/channels/orders?stale=0").problem(503, "no-leader").Hint, "--stale")
 }

@@ -25,9 +25,13 @@ func (v *visit) audit() error {
 		return rejection(http.StatusBadRequest, "before: must be a record number")
 	}
 
-	// Load the status first, so that the error page has its full frame if the next call is rejected.
+	// Load the status first, so that the error page has its full frame if the caller is rejected.
 	if err := v.loadStatus(0); err != nil {
 		return err
+	}
+
+	if !v.MayAudit() {
+		return rejection(http.StatusForbidden, "The audit trail requires the admin role, or the operator role for all channels.")
 	}
 
 	o := client.AuditOptions{

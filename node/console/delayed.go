@@ -17,7 +17,7 @@ type delayedRow struct {
 
 // nextDelayed returns the emitter's next delayed events.
 func (v *visit) nextDelayed(state channelState, e apitype.Emitter) (rows []delayedRow) {
-	if e.Delayed == 0 || e.Ledger.Stopped() {
+	if e.Delayed == 0 || e.Ledger.Stopped() || v.Leaderless {
 		return nil
 	}
 
@@ -42,6 +42,7 @@ func (v *visit) delayedActions(state channelState, channel, emitter, id string) 
 		Help:    "Sends this event now. It can’t be cancelled afterwards.",
 	})
 	if emitterIn(state.spec, emitter).Batch.Events != 1 {
+		send.URL += "&batched=1"
 		send.Help = "Sends this event now, together with any other events in its batch. They can’t be cancelled afterwards."
 	}
 
@@ -83,7 +84,7 @@ func (v *visit) endDelay() error {
 	}
 
 	n := outcomeOf(v.Param("channel"), result)
-	if result.Status == "delivered" {
+	if result.Status == "delivered" && v.Param("batched") != "" {
 		n.Text = sentences(n.Text, "Any other events in its batch went with it.")
 	}
 	return v.done("emitters", n)

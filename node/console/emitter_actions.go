@@ -32,7 +32,7 @@ var emitterButtons = map[string]action{
 		Label:  "Move…",
 		Reason: true,
 		Move:   true,
-		Help:   "Moves the waiting events back to the queues they came from, or to another queue.",
+		Help:   "Moves the waiting events to another queue. Without a destination, those that a redrive has brought here go back.",
 	},
 	"purge": {
 		Label:  "Purge…",
@@ -202,7 +202,10 @@ func (v *visit) controlEmitter() (err error) {
 		return err
 	}
 
-	n.Command = v.emitterAction(verb, channel, name).Command
+	// The command of a move depends on its form.
+	if verb != "move" {
+		n.Command = v.emitterAction(verb, channel, name).Command
+	}
 	return v.done(page, n)
 }
 
@@ -210,7 +213,7 @@ func (v *visit) controlEmitter() (err error) {
 func (v *visit) moveQueue(channel, name string) (string, error) {
 	task, err := v.api.MoveQueue(v.ctx, channel, name, apitype.MoveRequest{
 		To:     strings.TrimSpace(v.field("to")),
-		Rate:   strings.TrimSpace(v.field("rate")),
+		Rate:   rateOf(v.field("rate")),
 		Reason: v.field("reason"),
 	})
 	if err != nil {
@@ -224,7 +227,7 @@ func (v *visit) testEmitter(channel, name string) (notice, error) {
 	n := notice{
 		Title:  "The test passed",
 		Quoted: result.Response,
-		Text:   fmt.Sprintf("%s It took %s and ran on %s.", capital(humanize.Sentence(result.Detail)), brief(time.Duration(result.Took).Seconds()), result.Node),
+		Text:   fmt.Sprintf("It took %s and ran on %s: %s", brief(time.Duration(result.Took).Seconds()), result.Node, humanize.Sentence(result.Detail)),
 	}
 	if result.SignIn != "" {
 		n.Text = "The sign-in " + result.SignIn + ". " + n.Text
@@ -301,7 +304,7 @@ func (v *visit) retryEmitter(channel, name string) (notice, error) {
 	if result.Keys > 0 {
 		steps = append(steps, "It is retrying "+humanize.Count(result.Keys, "key"))
 	}
-	steps = append(steps, "The results will appear among its recent attempts")
+	steps = append(steps, "The emitter’s page will show the result")
 	return notice{Title: "A retry of " + channel + " / " + name + " was requested", Tone: "pending", Text: sentences(steps...)}, nil
 }
 

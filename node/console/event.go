@@ -272,10 +272,10 @@ func finalStep(d apitype.Delivery, others []step) step {
 	return s
 }
 
-var replayAdvice = regexp.MustCompile(`; to (replay|resend) it.*`)
+var replayAdvice = regexp.MustCompile(`; to (replay|resend|cancel) it.*|, then run penstock .*`)
 
 func (v *visit) nextStep(d apitype.Delivery) step {
-	// Cut off the advice on replaying, because the page has a button for that.
+	// Cut off the advice on commands, because the page has buttons for those.
 	next := replayAdvice.ReplaceAllString(d.Next, "")
 	s := step{Tone: "soft", Title: "Next: " + next, Future: true}
 	if wait := parseTime(d.NextAttempt).Sub(v.Status.At); wait > time.Second {

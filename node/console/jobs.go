@@ -2,6 +2,8 @@ package console
 
 import (
 	"slices"
+	"strconv"
+	"strings"
 
 	"penstock/client/apitype"
 	"penstock/internal/humanize"
@@ -12,6 +14,15 @@ func jobPage(id string) string { return link("job", "id", id) }
 func jobLink(j apitype.Job) choice { return choice{Label: "Open the job", URL: jobPage(j.ID)} }
 
 func isUnfinished(j apitype.Job) bool { return j.State == "running" || j.State == "paused" }
+
+// rateOf reads the rate of a job from a form, where a number without a unit means events per second.
+func rateOf(typed string) string {
+	typed = strings.TrimSpace(typed)
+	if _, err := strconv.Atoi(typed); err == nil {
+		return typed + "/s"
+	}
+	return typed
+}
 
 func (v *visit) startJob(request apitype.JobRequest) (apitype.Job, error) {
 	job, err := v.api.StartJob(v.ctx, request)

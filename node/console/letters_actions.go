@@ -49,9 +49,7 @@ func (v *visit) replay() error {
 	request.AtMost = count
 	request.Force = v.Param("force") != ""
 	request.Reason = v.field("reason")
-	if rate := v.field("rate"); rate != "" {
-		request.Rate = rate + "/s"
-	}
+	request.Rate = rateOf(v.field("rate"))
 
 	job, err := v.startJob(request)
 	if err != nil {

@@ -43,7 +43,7 @@ func outcomeOf(channel string, result apitype.ActionStatus) notice {
 	case "not_found":
 		n.Title = "No such dead letter was found, so this request changed nothing"
 	case "resolved", apitype.NotPending:
-		n.Title = subject + " was already delivered or discarded, so this request changed nothing"
+		return notice{Tone: "warn", Title: subject + " was already delivered or discarded, so this request changed nothing"}
 	default:
 		n.Title = "This action may or may not have succeeded"
 		n.Text = "Check the event’s page before you try again."

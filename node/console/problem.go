@@ -34,6 +34,14 @@ func problemOf(err error) *client.Problem {
 	return &client.Problem{Problem: apitype.Problem{Status: http.StatusBadGateway, Detail: strings.TrimPrefix(err.Error(), inProcess+": ")}}
 }
 
+// detailOf returns the cause of a problem as a sentence. The API's detail of a missing leader names a step of the protocol.
+func (v *visit) detailOf(p *client.Problem) string {
+	if p.Kind() == apitype.KindNoLeader {
+		return v.NodeID + " could not reach a leader."
+	}
+	return humanize.Sentence(p.Detail)
+}
+
 // mistakeOf separates a mistake in what the user has typed, which the page shows beside the text, from other errors.
 func mistakeOf(err error) (mistake string, other error) {
 	if p, ok := client.AsProblem(err); ok && (p.Status == http.StatusBadRequest || p.Status == http.StatusNotFound) {
@@ -63,7 +71,7 @@ func (v *visit) fail(err error) {
 	default:
 		title, advice := explain(p, client.Unknown(err))
 		linked, _ := errors.AsType[linkedError](err)
-		err = v.render(p.Status, "problem", title, problemView{humanize.Sentence(p.Detail), advice, linked.link})
+		err = v.render(p.Status, "problem", title, problemView{v.detailOf(p), advice, linked.link})
 	}
 	if err != nil {
 		http.Error(v.w, err.Error(), http.StatusInternalServerError)

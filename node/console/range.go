@@ -102,6 +102,10 @@ func (v *visit) countRange(view *rangeView) error {
 // rangeRequest reads the form. It turns ages into times, and ends an open range now, so that the replay covers the
 // period that was counted, however long the page has been open.
 func (v *visit) rangeRequest() (apitype.JobRequest, error) {
+	if v.filter("since") == "" {
+		return apitype.JobRequest{}, errors.New("enter when the range begins, such as 2h for two hours ago")
+	}
+
 	since, err := v.pastTime("since", "")
 	if err != nil {
 		return apitype.JobRequest{}, err
@@ -121,7 +125,7 @@ func (v *visit) rangeRequest() (apitype.JobRequest, error) {
 			Since:   since,
 			Until:   until,
 		},
-		Rate:             v.filter("rate"),
+		Rate:             rateOf(v.Param("rate")),
 		NewIDs:           v.Param("new-ids") != "",
 		IncludeCancelled: v.Param("include-cancelled") != "",
 		Reschedule:       v.Param("reschedule") != "",

@@ -25,7 +25,11 @@ func (v *visit) resendAction(state channelState, channel, emitter string, at api
 		a.Help += " If it isn’t due yet, a copy is scheduled instead."
 	}
 
-	a.deny(state.whyNoReplay(), state.whyNoResend(emitter), whyStopped(state.row(emitter)))
+	if state.row(emitter).Stopped() {
+		a.Help += " The replay waits until the emitter is resumed."
+	}
+
+	a.deny(state.whyNoResend(emitter))
 	return state.jobAction(emitter, a)
 }
 
@@ -63,7 +67,7 @@ func (v *visit) resend() error {
 		}
 	case job.Pending > 0 && job.EndedAt == "":
 		n = notice{Title: "The event has not been delivered to " + emitter + " yet", Tone: "pending", Link: jobLink(job)}
-		n.Text = sentences("A job keeps trying", job.Detail, sentences(started.Warnings...))
+		n.Text = sentences("Its job is "+cmp.Or(job.Detail, job.State), sentences(started.Warnings...))
 	default:
 		n = notice{Title: "The event was not sent", Tone: "warn"}
 		n.Text = sentences(cmp.Or(job.Detail, "The emitter no longer selects it, or the log no longer has it."))

@@ -169,5 +169,5 @@ func sentListNotice(channel string, result apitype.SendResult) notice {
 }
 
 func sendCommand(channel, kind, key string) string {
-	return command("send", channel, "--event-source", testSource, "--event-type", kind, "--event-key", key, "event.json")
+	return command("send", channel, "event.json", "--event-source", testSource, "--event-type", kind, "--event-key", key)
 }

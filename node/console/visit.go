@@ -155,7 +155,7 @@ func (v *visit) loaded(part string, err error) bool {
 		return true
 	}
 
-	v.Gaps = append(v.Gaps, part+" could not be loaded: "+humanize.Sentence(problemOf(err).Detail))
+	v.Gaps = append(v.Gaps, part+" could not be loaded: "+v.detailOf(problemOf(err)))
 	return false
 }
 

@@ -17,8 +17,14 @@ func TestLongNamesStayReadableOnALaptopAndAPhone(t *testing.T) {
 	d := openDesk(t, startCluster(t))
 
 	// The emitters differ only at the end of their names.
-	const channel = "customer-notifications-production-eu-west"
-	emitters := []string{"partner-webhook-primary-acme", "partner-webhook-primary-globex"}
+	d.checkNames(t, "customer-notifications-production-eu-west", "partner-webhook-primary-acme", "partner-webhook-primary-globex")
+
+	// These are as long as names can be, and have no hyphen at which a line could break.
+	longest := strings.Repeat("partner_subscriptions", 3)
+	d.checkNames(t, longest, longest[:62]+"1", longest[:62]+"2")
+}
+
+func (d *desk) checkNames(t *testing.T, channel string, emitters ...string) {
 	var declared []string
 	for _, name := range emitters {
 		declared = append(declared, fmt.Sprintf(`{"name":%q,"kind":"webhook","webhook":{"url":"URL/%s"}}`, name, channel))
@@ -64,7 +70,7 @@ const unreadableNames = `(() => {
 		[...document.querySelectorAll(selector)].filter(e => e.checkVisibility() && test(e)).map(e => fault + e.textContent.trim());
 	const outside = (inner, outer) => inner.left < outer.left || inner.right > outer.right || inner.top < outer.top || inner.bottom > outer.bottom;
 	return [
-		...list("shortened: ", "td, .flow text", e => /(customer|partner)-[\w-]*…/.test(e.textContent)),
+		...list("shortened: ", "td, .flow text", e => /(customer|partner)[\w-]*…/.test(e.textContent)),
 		...list("clipped: ", ".flow text", e => outside(e.getBoundingClientRect(), e.closest("svg").getBoundingClientRect())),
 		...list("squeezed: ", "td.text", e => e.clientWidth < 110),
 	];

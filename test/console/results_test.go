@@ -23,6 +23,7 @@ func TestAButtonIsOfferedOnlyIfItWorksAndSaysWhatHasHappened(t *testing.T) {
 	d.b.run("an event in a queue is queued", d.queued)
 	d.b.run("a retry points to the dead letters that it doesn't send", d.retryOfDeadLetters)
 	d.b.run("an event can't be sent early out of order or during a pause", d.sendNow)
+	d.b.run("an event that is sent again waits for the end of a pause", d.resendWhilePaused)
 	d.b.run("an at-most-once channel sends nothing again", d.atMostOnce)
 	d.b.run("a job that is in the way has a link", d.jobInTheWay)
 	d.b.run("one event is discarded from its page", d.discardOne)
@@ -101,6 +102,17 @@ func (d *desk) sendNow(t *testing.T) {
 	b.disabled("#deliveries", "Send now", "The emitter is paused")
 	b.open(d.emitterPage("paused"))
 	b.disabled("#actions", "Retry now", "The emitter is paused")
+}
+
+func (d *desk) resendWhilePaused(t *testing.T) {
+	d.webhook(t, "resting", "none", "")
+	page := d.deliver(t, "resting", 1)
+	d.pause(t, "resting")
+
+	d.b.open(page)
+	d.b.press("#deliveries", "Send again…")
+	d.b.click("details[open] form", "Send it to out")
+	d.b.shows("has not been delivered to out yet", "because emitter out is paused")
 }
 
 func (d *desk) atMostOnce(t *testing.T) {

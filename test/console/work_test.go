@@ -148,11 +148,12 @@ func (d *desk) refusedForm(t *testing.T) {
 	b.open(d.emitterPage("errands"))
 	b.press("#actions", "Move…")
 	b.typeInto("details[open] [name=to]", "nowhere")
-	b.typeInto("details[open] [name=reason]", "a long story")
+	b.typeInto("details[open] [name=reason]", "Ann's story")
+	b.offers(`penstock emitter move errands/out --to 'nowhere' --reason 'Ann'\''s story'`)
 	b.click("details[open] form", "Move")
 
 	b.shows("nowhere")
-	require.Equal(t, "a long story", eval[string](b, `document.querySelector("details[open] [name=reason]")?.value ?? ""`))
+	require.Equal(t, "Ann's story", eval[string](b, `document.querySelector("details[open] [name=reason]")?.value ?? ""`))
 	b.checkAccessibility("a refusal")
 }
 

@@ -98,9 +98,30 @@ function restoreDraft(form) {
 
 for (const form of document.forms) restoreDraft(form);
 
+/**
+ * updateCommand puts a field's value into the command that the form offers to copy, as the flag in its data-flag.
+ * @param {HTMLInputElement} field
+ */
+function updateCommand(field) {
+  const command = field.closest("form:has(.command), .card")?.querySelector(".command > code");
+  if (!command) return;
+
+  const flag = field.dataset.flag;
+  const phrases = Array.from(command.children).filter((phrase) => !phrase.textContent.startsWith(`${flag} `));
+  if (field.value !== "") {
+    const textContent = `${flag} '${field.value.replace(/['\\]/g, "'\\$&'")}'`;
+    phrases.push(Object.assign(document.createElement("span"), { className: "phrase", textContent }));
+  }
+
+  command.replaceChildren(...phrases.flatMap((phrase) => [" ", phrase]).slice(1));
+  command.previousElementSibling?.setAttribute("title", `Copy command: ${command.textContent}`);
+}
+
 addEventListener("input", (event) => {
   const form = targetOf(event).form;
   if (!form) return;
+
+  if (event.target instanceof HTMLInputElement && event.target.dataset.flag) updateCommand(event.target);
 
   // A dry run no longer describes its form, and its button would act on the earlier values.
   document.querySelector(`[data-result-of="${form.getAttribute("id")}"]`)?.setAttribute("hidden", "");
