@@ -32,7 +32,7 @@ func TestTheEditorReportsWhatARemovalHasReallyDiscarded(t *testing.T) {
 
 		// tick agrees to all that a page asks for, and returns the next page.
 		tick := func(page string) string {
-			for _, box := range regexp.MustCompile(`type="checkbox" name="(\w+)" value="(\w+)"`).FindAllStringSubmatch(page, -1) {
+			for _, box := range regexp.MustCompile(`type="checkbox" name="([\w-]+)" value="(\w+)"`).FindAllStringSubmatch(page, -1) {
 				form.Set(box[1], box[2])
 			}
 			return s.visit(editor, form).html
