@@ -27,9 +27,9 @@ var screenshots = flag.String("screenshots", "", "take the screenshots whose nam
 
 // published are the screenshots that the documents show, with their names in docs/images.
 var published = map[string]string{
-	"demo-overview-light-1440":         "console-overview",
-	"troubled-dead-letters-light-1440": "console-dead-letters",
-	"troubled-event-dark-1440":         "console-event",
+	"demo-overview-light-1440":           "console-overview",
+	"replayable-dead-letters-light-1440": "console-dead-letters",
+	"troubled-event-dark-1440":           "console-event",
 }
 
 // TestScreenshots is "make screenshots". It also requires that no page is wider than its window.
@@ -57,8 +57,11 @@ func TestScreenshots(t *testing.T) {
 	b.shoot(home, "healthy", pages(s.send(t, "orders", "order.paid", "c-1041", 1), ""))
 
 	refund := s.breakAll(t)
-	job := s.slowReplay(t, "order.paid")
 	s.awaitHistory(t, 4)
+
+	// The manual shows this page with its Replay button, which a job disables.
+	b.shoot(home, "replayable", [][2]string{{"dead-letters", "dead-letters"}})
+	job := s.slowReplay(t, "order.paid")
 	b.shoot(home, "troubled", append(pages(refund, job.ID), [2]string{"team", "?last=15m&channel=pay*"}))
 
 	channel, emitter := s.crowd(t)
