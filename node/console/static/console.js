@@ -102,7 +102,10 @@ function apply(page) {
       (part) => scrollY > 0 && part.getBoundingClientRect().top >= 0,
     );
   const top = anchor?.getBoundingClientRect().top;
-  for (const part of free) update(part, page.getElementById(part.id));
+  for (const part of free) {
+    const fresh = page.getElementById(part.id); // It is gone if an outer part has already taken it.
+    if (fresh) update(part, fresh);
+  }
   if (anchor?.isConnected) scrollBy(0, anchor.getBoundingClientRect().top - top);
   document.title = page.title;
   const next = page.querySelector("main").dataset;
