@@ -1,7 +1,10 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"iter"
+	"math"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -17,30 +20,42 @@ type DelayedFilter struct {
 	Limit   int    // 0 means no limit
 }
 
-// Delayed returns the selected events of a channel that are not due yet, soonest first. It fetches them page by page.
+// Delayed returns the selected events of a channel that are not due yet, soonest first.
 func (c *Client) Delayed(ctx context.Context, channel string, f DelayedFilter) ([]apitype.DelayedEvent, error) {
-	query := queryOf(map[string]string{"emitter": f.Emitter, "type": f.Type, "since": f.Since, "until": f.Until})
-
-	// The limit of a request counts the events that it examines, so a small one helps only without a selector.
-	if f.Limit > 0 && f.PendingSelector == (apitype.PendingSelector{}) {
-		query.Set("limit", strconv.Itoa(min(f.Limit, maxPage)))
-	}
-
 	all := []apitype.DelayedEvent{}
-	for {
-		var page apitype.DelayedPage
-		if err := c.get(ctx, path("channels", channel, "delayed"), query, &page); err != nil {
+	for events, err := range c.DelayedPages(ctx, channel, f) {
+		if err != nil {
 			return nil, err
 		}
-		all = append(all, page.Events...)
+		all = append(all, events...)
+	}
+	return all, nil
+}
 
-		if f.Limit > 0 && len(all) >= f.Limit {
-			return all[:f.Limit], nil
+// DelayedPages yields what Delayed returns, one page at a time. A page may be empty. The sequence ends after an error.
+func (c *Client) DelayedPages(ctx context.Context, channel string, f DelayedFilter) iter.Seq2[[]apitype.DelayedEvent, error] {
+	return func(yield func([]apitype.DelayedEvent, error) bool) {
+		query := queryOf(map[string]string{"emitter": f.Emitter, "type": f.Type, "since": f.Since, "until": f.Until})
+
+		// A node of 0.3.0 refuses a higher limit.
+		if f.Limit > 0 && f.Limit <= maxPage {
+			query.Set("limit", strconv.Itoa(f.Limit))
 		}
-		if page.Next == "" {
-			return all, nil
+
+		for left := cmp.Or(f.Limit, math.MaxInt); left > 0; {
+			var page apitype.DelayedPage
+			if err := c.get(ctx, path("channels", channel, "delayed"), query, &page); err != nil {
+				yield(nil, err)
+				return
+			}
+
+			events := page.Events[:min(len(page.Events), left)]
+			if !yield(events, nil) || page.Next == "" {
+				return
+			}
+			left -= len(events)
+			query.Set("after", page.Next)
 		}
-		query.Set("after", page.Next)
 	}
 }
 

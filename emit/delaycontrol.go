@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"container/heap"
 	"context"
+	"math"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -33,9 +34,17 @@ func (c *Control) Delayed(ctx context.Context, after DelayedBatch, limit int) ([
 	return <-response, nil
 }
 
-// list returns the earliest batches that follow the cursor and are not yet due. Once it has limit of them, it skips every
-// subtree whose root is later than all of those.
+// list returns the earliest batches that follow the cursor and are not yet due. Once it has more than limit of them, it skips
+// every subtree whose root is later than the earliest limit.
 func (h delayHeap) list(now int64, after DelayedBatch, limit int) (chosen []DelayedBatch) {
+	latest := DelayedBatch{Due: math.MaxInt64}
+	keepEarliest := func() {
+		slices.SortFunc(chosen, DelayedBatch.Compare)
+		if len(chosen) > limit {
+			latest, chosen = chosen[limit], chosen[:limit]
+		}
+	}
+
 	var visit func(i int)
 	visit = func(i int) {
 		if i >= len(h) {
@@ -43,14 +52,15 @@ func (h delayHeap) list(now int64, after DelayedBatch, limit int) (chosen []Dela
 		}
 
 		b := DelayedBatch{Due: h[i].due, First: h[i].first, Last: h[i].last()}
-		at, _ := slices.BinarySearchFunc(chosen, b, DelayedBatch.Compare)
-		if at >= limit {
+		if b.Compare(latest) > 0 {
 			return
 		}
 
 		if b.Due > now && b.Compare(after) > 0 {
-			chosen = slices.Insert(chosen, at, b)
-			chosen = chosen[:min(len(chosen), limit)]
+			chosen = append(chosen, b)
+		}
+		if len(chosen) > 2*limit {
+			keepEarliest()
 		}
 
 		visit(2*i + 1)
@@ -58,6 +68,7 @@ func (h delayHeap) list(now int64, after DelayedBatch, limit int) (chosen []Dela
 	}
 
 	visit(0)
+	keepEarliest()
 	return chosen
 }
 

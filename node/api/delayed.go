@@ -40,7 +40,7 @@ func (a delayedAPI) list(r *http.Request) (apitype.DelayedPage, *problem) {
 		Since: query.Get("since"),
 		Until: query.Get("until"),
 	})
-	after, badCursor := listCursorOf(query.Get("after"))
+	q, badCursor := listQueryOf(query.Get("after"))
 	limit, badLimit := numberOf(r, "limit", pending.MaxPage, 1, pending.MaxPage)
 	if prob := cmp.Or(badSelector, badCursor, badLimit); prob != nil {
 		return apitype.DelayedPage{}, prob
@@ -59,7 +59,8 @@ func (a delayedAPI) list(r *http.Request) (apitype.DelayedPage, *problem) {
 		emitters = []fsm.EmitterInfo{e}
 	}
 
-	page, err := a.deps.Pending.List(ctx, emitters, selection, after, limit)
+	q.Selection, q.Limit = selection, limit
+	page, err := a.deps.Pending.List(ctx, emitters, q)
 	if errors.Is(err, pending.ErrPaused) && a.deps.Machine.Held() {
 		return apitype.DelayedPage{}, newProblem(http.StatusConflict, apitype.KindConflict, "not listed",
 			fsm.HeldText+"; meanwhile you can cancel delayed events, or look up one with penstock explain")
@@ -102,23 +103,28 @@ func (a *backend) selectionOf(in apitype.PendingSelector) (pending.Selection, *p
 	}, prob
 }
 
-const listCursorFormat = "%d.%d.%d"
+// listCursorFormat has a place and the size of the next window, which a node of 0.3.0 neither writes nor reads.
+const (
+	listCursorFormat = "%d.%d.%d.%d"
+	placeFields      = 3
+)
 
-func listCursorOf(text string) (pending.Cursor, *problem) {
-	var c pending.Cursor
-	if text == "" {
-		return c, nil
+func listQueryOf(cursor string) (q pending.Query, _ *problem) {
+	if cursor == "" {
+		return q, nil
 	}
-	if _, err := fmt.Sscanf(text, listCursorFormat, &c.Due, &c.EmitterIndex, &c.Seq); err != nil {
-		return c, badRequest(fmt.Sprintf("after %.64q: want the value of next from the previous page", text))
+
+	fields, _ := fmt.Sscanf(cursor, listCursorFormat, &q.After.Due, &q.After.EmitterIndex, &q.After.Seq, &q.Window)
+	if fields < placeFields || q.Window < 0 {
+		return q, badRequest(fmt.Sprintf("after %.64q: want the value of next from the previous page", cursor))
 	}
-	return c, nil
+	return q, nil
 }
 
 func (a delayedAPI) delayedPageOf(ch fsm.ChannelInfo, page pending.Page) apitype.DelayedPage {
 	out := apitype.DelayedPage{Events: []apitype.DelayedEvent{}}
 	if next := page.Next; next != nil {
-		out.Next = fmt.Sprintf(listCursorFormat, next.Due, next.EmitterIndex, next.Seq)
+		out.Next = fmt.Sprintf(listCursorFormat, next.After.Due, next.After.EmitterIndex, next.After.Seq, next.Window)
 	}
 
 	calendar := a.deps.Machine.Calendar()
@@ -297,6 +303,19 @@ func (a channelAPI) movedEvents(have fsm.ChannelInfo, want *spec.Channel) (warni
 		if info, _ := a.deps.Machine.EmitterNamed(have.Index, e.Name); info.Pending > 0 {
 			warnings = append(warnings, fmt.Sprintf("emitter %s: the change of delay or deliver_at reschedules up to %s; "+
 				"those whose new time has passed are due at once", e.Name, humanize.Count(info.Pending, "waiting event")))
+		}
+	}
+	return warnings
+}
+
+// keptBatches returns a warning for each emitter whose pending events don't gain from the larger batches of the new spec. A sink
+// plugin may join them.
+func (a channelAPI) keptBatches(have fsm.ChannelInfo, want *spec.Channel) (warnings []string) {
+	for _, e := range want.Emitters {
+		old, _ := a.deps.Machine.EmitterNamed(have.Index, e.Name)
+		if old.Pending > 0 && e.Batch.Events > old.Spec.Batch.Events && e.Kind != spec.KindPlugin {
+			warnings = append(warnings, fmt.Sprintf("emitter %s: the larger batch.events applies only to new events, because a batch keeps "+
+				"its id and its events; that leaves out %s", e.Name, humanize.Count(old.Pending, "pending event")))
 		}
 	}
 	return warnings

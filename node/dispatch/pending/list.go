@@ -17,13 +17,25 @@ import (
 	"penstock/internal/delivery"
 )
 
+// Events that are due one after the other may be anywhere in the log, and reading one costs as much as its whole request. So a
+// page takes a window, which is a stretch of the list, and reads it in the order of the log. Each page sizes the next window so
+// that it will probably fill a page.
 const (
-	// MaxPage is the most events that one page of a list examines.
-	MaxPage = 1000
-	// pageTime ends a page early, because each of its events may be in another large request.
-	pageTime = 500 * time.Millisecond
+	// MaxPage is the most events on one page of a list.
+	MaxPage = 20_000
 	// maxPageBytes limits the ids, sources and types that one page holds.
 	maxPageBytes = 2 << 20
+
+	// firstWindow is small, so that the beginning of a list comes at once.
+	firstWindow = 1000
+	maxWindow   = 1 << 18
+	// windowShrink divides a window that could not be read in time.
+	windowShrink = 8
+
+	// batchesPerCall limits how long a list keeps an emitter's owner from its deliveries. An owner of 0.3.0 returns at most
+	// minBatchesPerCall, however many it is asked for.
+	batchesPerCall    = 1 << 15
+	minBatchesPerCall = 1001
 )
 
 // ErrPaused means that an emitter's delayed events have no list, because only a running emitter knows their order.
@@ -49,55 +61,137 @@ type Delayed struct {
 	EventID, EventSource, EventType string
 }
 
+// Query asks for one page of a list.
+type Query struct {
+	Selection Selection
+	Limit     int // the most events to return
+
+	// These come from the Next of the previous page, and are zero for the first.
+	After  Cursor
+	Window int // the number of events to examine
+}
+
 // Page is a part of the list of delayed events. It may have few events or none, although more follow.
 type Page struct {
 	Events []Delayed
-	Next   *Cursor // nil at the end of the list
+	Next   *Query // nil at the end of the list
 }
 
-// List examines up to limit delayed events of one channel's emitters after a cursor, and returns those that are selected.
-func (s *Service) List(ctx context.Context, emitters []fsm.EmitterInfo, selection Selection, after Cursor, limit int) (Page, error) {
-	// Ask each owner for one event more than needed, to learn whether the list goes on.
-	var places []Cursor
-	byIndex := map[uint64]*fsm.EmitterInfo{}
+// List returns the next selected events of one channel's emitters.
+func (s *Service) List(ctx context.Context, emitters []fsm.EmitterInfo, q Query) (Page, error) {
+	size := min(cmp.Or(q.Window, min(q.Limit, firstWindow)), maxWindow)
+	if q.Selection == (Selection{}) {
+		size = min(size, q.Limit)
+	}
+
+	// A quarter of the time is for asking the owners, and another for reading. The rest allows for a step that overruns.
+	began, quarter := time.Now(), peer.TimeLeft(ctx)/4
+
+	w, goesOn, err := s.windowAfter(ctx, emitters, q.After, size, began.Add(quarter))
+	if err != nil {
+		return Page{}, err
+	}
+	w.limit = q.Limit
+	size = len(w.places)
+
+	// A single event is always read, so that a list ends however slow the disk is.
+	inTime := func() bool { return size == 1 || time.Since(began) < 2*quarter }
+
+	for i := range emitters {
+		if err := s.readWindow(ctx, &emitters[i], &w, q.Selection, inTime); err != nil {
+			return Page{}, listError(&emitters[i], err)
+		}
+	}
+	w.trim()
+
+	page := Page{Events: w.found}
+	if len(w.places) == size && !goesOn {
+		return page, nil
+	}
+
+	// A larger window after a slow one would probably be cut off, and then has little to show for its time.
+	q.Window = w.nextSize(size)
+	if time.Since(began) > quarter {
+		q.Window = min(q.Window, size)
+	}
+	if len(w.places) > 0 {
+		q.After = w.places[len(w.places)-1]
+	}
+	page.Next = &q
+	return page, nil
+}
+
+func listError(e *fsm.EmitterInfo, err error) error {
+	return fmt.Errorf("list the delayed events of %s/%s: %w", e.Channel, e.Emitter, err)
+}
+
+// windowAfter returns a window of up to size events that follow a cursor, and whether the list goes on after them.
+func (s *Service) windowAfter(ctx context.Context, emitters []fsm.EmitterInfo, after Cursor, size int, stopAt time.Time) (w window, goesOn bool, _ error) {
 	for i := range emitters {
 		e := &emitters[i]
 		if e.Pending == 0 || !e.Spec.MayHaveDelayed() {
 			continue
 		}
 
-		own, err := s.placesOf(ctx, e, after, limit+1)
+		// Ask for one event more than needed, to learn whether the list goes on.
+		own, late, err := s.placesOf(ctx, e, after, size+1, stopAt)
 		if err != nil {
-			return Page{}, fmt.Errorf("list the delayed events of %s/%s: %w", e.Channel, e.Emitter, err)
-		}
-		places = append(places, own...)
-		byIndex[e.EmitterIndex] = e
-	}
-	slices.SortFunc(places, Cursor.compare)
-
-	var page Page
-	began := time.Now()
-	bytes := 0
-	for i, place := range places {
-		if i == limit || bytes >= maxPageBytes || (i > 0 && time.Since(began) >= pageTime) {
-			page.Next = &places[i-1]
-			break
+			return w, false, listError(e, err)
 		}
 
-		e := byIndex[place.EmitterIndex]
-		_, err := s.visitPending(ctx, e, place.Seq, place.Seq, func(d *emit.Delivery) bool {
-			if selection.selects(d) {
-				page.Events = append(page.Events, describe(e, d, place.Due))
-				bytes += len(d.Event.ID) + len(d.Event.Source) + len(d.Event.Type)
-			}
-			return true
-		})
-		if err != nil {
-			return Page{}, fmt.Errorf("list the delayed events of %s/%s: %w", e.Channel, e.Emitter, err)
+		// The window must not reach beyond the places that are known of this emitter.
+		if late {
+			size, goesOn = min(size, len(own)), true
+		}
+
+		w.places = append(w.places, own...)
+		slices.SortFunc(w.places, Cursor.compare)
+		if len(w.places) > size {
+			w.places, goesOn = w.places[:size], true
 		}
 	}
-	return page, nil
+	return w, goesOn, nil
 }
+
+// readWindow reads one emitter's events of a window, in the order of the log.
+func (s *Service) readWindow(ctx context.Context, e *fsm.EmitterInfo, w *window, selection Selection, inTime func() bool) error {
+	unread := slices.DeleteFunc(slices.Clone(w.places), func(p Cursor) bool { return p.EmitterIndex != e.EmitterIndex })
+	slices.SortFunc(unread, func(a, b Cursor) int { return cmp.Compare(a.Seq, b.Seq) })
+
+	// nextRun leaves the event that it returns at the front of unread.
+	nextRun := func(ref delivery.EmitterRef, first, last uint64) (fsm.Batch, bool) {
+		for ; len(unread) > 0 && unread[0].Seq <= last; unread = unread[1:] {
+			place := unread[0]
+			if place.Seq < first || !w.has(place) {
+				continue
+			}
+			if run, ok := s.deps.Machine.PendingRange(ref, place.Seq, place.Seq); ok {
+				return run, true
+			}
+		}
+		return fsm.Batch{}, false
+	}
+
+	_, err := s.visitRuns(ctx, e, nextRun, 1, math.MaxUint64-1, func(d *emit.Delivery, invalid bool) bool {
+		if !invalid && selection.selects(d) {
+			w.add(describe(e, d, unread[0].Due))
+		}
+		unread = unread[1:]
+		return inTime()
+	})
+
+	if len(unread) > 0 {
+		w.late = true
+		w.endBefore(slices.MinFunc(unread, Cursor.compare))
+	}
+	return err
+}
+
+func (d Delayed) place() Cursor {
+	return Cursor{Due: d.Due, EmitterIndex: d.ID.Ref.EmitterIndex, Seq: d.ID.Seq}
+}
+
+func (d Delayed) bytes() int { return len(d.EventID) + len(d.EventSource) + len(d.EventType) }
 
 // describe copies the event's names, which would otherwise keep its whole request in memory.
 func describe(e *fsm.EmitterInfo, d *emit.Delivery, due int64) Delayed {
@@ -113,15 +207,16 @@ func describe(e *fsm.EmitterInfo, d *emit.Delivery, due int64) Delayed {
 	}
 }
 
-// placesOf returns the places of up to limit delayed events of one emitter that follow a cursor.
-func (s *Service) placesOf(ctx context.Context, e *fsm.EmitterInfo, after Cursor, limit int) ([]Cursor, error) {
+// placesOf returns the places of up to limit delayed events of one emitter that follow a cursor. late means that it has
+// stopped early for lack of time, with at least one place.
+func (s *Service) placesOf(ctx context.Context, e *fsm.EmitterInfo, after Cursor, limit int, stopAt time.Time) (places []Cursor, late bool, _ error) {
 	// A paused queue keeps running, although it hands out no events.
 	if e.Paused && e.Spec.Queue == nil {
-		return nil, ErrPaused
+		return nil, false, ErrPaused
 	}
 
 	// Among events with the cursor's time, those of earlier emitters are all done, and those of later ones all remain.
-	request := listRequest{Ref: e.EmitterRef, After: emit.DelayedBatch{Due: after.Due, Last: after.Seq}, Limit: limit}
+	request := listRequest{Ref: e.EmitterRef, After: emit.DelayedBatch{Due: after.Due, Last: after.Seq}}
 	switch {
 	case e.EmitterIndex < after.EmitterIndex:
 		request.After.Last = math.MaxUint64
@@ -129,21 +224,32 @@ func (s *Service) placesOf(ctx context.Context, e *fsm.EmitterInfo, after Cursor
 		request.After.Last = 0
 	}
 
-	batches, err := askOwner(ctx, s, e, listMethod, request)
-	if err != nil {
-		return nil, err
-	}
+	for len(places) < limit {
+		if len(places) > 0 && time.Now().After(stopAt) {
+			return places, true, nil
+		}
 
-	var places []Cursor
-	for _, batch := range batches {
-		for seq := batch.First; seq <= batch.Last && len(places) < limit; seq++ {
-			place := Cursor{Due: batch.Due, EmitterIndex: e.EmitterIndex, Seq: seq}
-			if place.compare(after) > 0 {
-				places = append(places, place)
+		request.Limit = min(limit-len(places), batchesPerCall)
+		batches, err := askOwner(ctx, s, e, listMethod, request)
+		if err != nil {
+			return nil, false, err
+		}
+
+		for _, batch := range batches {
+			for seq := batch.First; seq <= batch.Last && len(places) < limit; seq++ {
+				place := Cursor{Due: batch.Due, EmitterIndex: e.EmitterIndex, Seq: seq}
+				if place.compare(after) > 0 {
+					places = append(places, place)
+				}
 			}
+			request.After = batch
+		}
+
+		if len(batches) < min(request.Limit, minBatchesPerCall) {
+			break
 		}
 	}
-	return places, nil
+	return places, false, nil
 }
 
 const listMethod peer.Method[listRequest, []emit.DelayedBatch] = "delayed.list"
@@ -159,5 +265,5 @@ func (s *Service) listHere(ctx context.Context, q listRequest) ([]emit.DelayedBa
 	if err != nil {
 		return nil, err
 	}
-	return control.Delayed(ctx, q.After, min(q.Limit, MaxPage+1))
+	return control.Delayed(ctx, q.After, min(q.Limit, batchesPerCall))
 }
