@@ -96,6 +96,7 @@ func (a channelAPI) changeWarnings(have fsm.ChannelInfo, want *spec.Channel) []s
 	out = append(out, want.InboundWarnings()...)
 	out = append(out, want.SchemeWarnings()...)
 	out = append(out, a.movedEvents(have, want)...)
+	out = append(out, a.keptBatches(have, want)...)
 	out = append(out, a.expiringEvents(have, want)...)
 	out = append(out, a.barrierWarnings(want)...)
 	out = append(out, a.skipWarnings(have, want)...)

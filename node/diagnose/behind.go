@@ -244,7 +244,7 @@ func (v *view) delayOf(e *emitter, t trend) delay {
 		return delay{
 			detail: "the destination limits the rate",
 			cause:  fmt.Sprintf("%s. It accepts %s, while %s", lastFailure(e), perSecond(t.leaving), arriving),
-			remedy: "Raise the destination's limit, or send larger batches.",
+			remedy: "Raise the destination's limit, or send larger batches. " + batchesAreForNewEvents,
 		}
 	case v.hasBlockedKey(e):
 		return v.blockedKey(e)
@@ -422,6 +422,8 @@ func slowWorkers(e *emitter, t trend) delay {
 	}
 }
 
+const batchesAreForNewEvents = "A larger batch.events applies only to new events, unless a sink plugin joins batches."
+
 func slowDestination(e *emitter, t trend) delay {
 	s, concurrency := &e.status, e.declared.Concurrency
 	d := delay{detail: "the destination is slow"}
@@ -442,14 +444,14 @@ func slowDestination(e *emitter, t trend) delay {
 		d.remedy = "Check the destination."
 	case e.channel.Spec.Order == spec.OrderTotal:
 		d.cause += ". With order: total, only one request runs at a time"
-		d.remedy = "Make the destination faster, or send larger batches."
+		d.remedy = "Make the destination faster, or send larger batches. " + batchesAreForNewEvents
 	case s.AwaitsKeys:
 		d.detail = "events are waiting for earlier ones with the same key"
 		d.cause += ". The waiting events belong to " + humanize.Count(s.InFlight, "busy order key") + ", and each key is sent one request at a time"
 		d.remedy = "More concurrency would not help. Make the destination faster, send larger batches, or spread the events over more keys. " +
-			drainBeforeNewKeys
+			batchesAreForNewEvents + " " + drainBeforeNewKeys
 	case needed > spec.MaxConcurrency:
-		d.remedy = "Even the highest concurrency would not keep up. Make the destination faster, or send larger batches."
+		d.remedy = "Even the highest concurrency would not keep up. Make the destination faster, or send larger batches. " + batchesAreForNewEvents
 	case needed > concurrency:
 		d.remedy = fmt.Sprintf("Make the destination faster, or raise the emitter's concurrency from %d to %d, which would keep up.", concurrency, needed)
 	default:
