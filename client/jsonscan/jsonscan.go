@@ -2,7 +2,7 @@
 // agree on what is valid. It is not part of the client's stable API.
 //
 // It accepts exactly the JSON texts of RFC 8259 that are valid UTF-8 and not nested deeper than asked, and
-// says at which byte anything else goes wrong. It never copies and never decodes: what it accepts is kept as it is, so
+// says at which byte anything else goes wrong. A scan never copies or decodes: what it accepts is kept as it is, so
 // big integers, key order, duplicate keys and escapes survive. Where the RFC leaves a choice, the rule is:
 //
 //   - invalid UTF-8 is rejected, at the first bad byte (overlong forms and encoded surrogates are invalid UTF-8);
@@ -77,7 +77,7 @@ func (s *Scanner) Unexpected(at int, want string) int {
 
 // Space skips white space.
 func (s *Scanner) Space(i int) int {
-	for i < len(s.Text) {
+	for i < len(s.Text) && s.Text[i] <= ' ' {
 		switch s.Text[i] {
 		case ' ', '\t', '\n', '\r':
 			i++
@@ -273,13 +273,23 @@ func (s *Scanner) str(i int) int {
 		case c < 0x20:
 			return s.Fail(i, "the control character 0x%02X inside a string; it must be escaped", c)
 		default:
-			r, size := utf8.DecodeRune(s.Text[i:])
-			if r == utf8.RuneError && size <= 1 {
-				return s.Fail(i, "byte 0x%02X is not valid UTF-8", c)
+			if i = s.multibyteRun(i); s.Err != nil {
+				return i
 			}
-			i += size
 		}
 	}
+}
+
+// multibyteRun reads characters up to the next ASCII one. In many scripts, that is a whole word or sentence.
+func (s *Scanner) multibyteRun(i int) int {
+	for i < len(s.Text) && s.Text[i] >= utf8.RuneSelf {
+		r, size := utf8.DecodeRune(s.Text[i:])
+		if r == utf8.RuneError && size <= 1 {
+			return s.Fail(i, "byte 0x%02X is not valid UTF-8", s.Text[i])
+		}
+		i += size
+	}
+	return i
 }
 
 // plainRun returns the index of the first byte at or after i that is not ASCII, or is a quote, a backslash or a control

@@ -25,3 +25,22 @@ func TestPlainRunStopsAtEachByteInEachPlace(t *testing.T) {
 		}
 	}
 }
+
+func BenchmarkCheck(b *testing.B) {
+	for name, title := range map[string]string{
+		"ASCII":    "a box of things",
+		"Japanese": strings.Repeat("東京都の箱", 8),
+		"escapes":  strings.Repeat(`\u6771\u4eac`, 10),
+	} {
+		b.Run(name, func(b *testing.B) {
+			text := []byte("[" + strings.Repeat(`{"sku":"KOLA-17","title":"`+title+`","quantity":3},`, 16) + "0]")
+
+			b.SetBytes(int64(len(text)))
+			for b.Loop() {
+				if bad := Check(text, DecoderDepth); bad != nil {
+					b.Fatal(bad)
+				}
+			}
+		})
+	}
+}

@@ -170,12 +170,4 @@ func decodeValue(s *jsonscan.Scanner, start int) (value any, end int) {
 func hasEscape(quoted []byte) bool { return bytes.IndexByte(quoted, '\\') >= 0 }
 
 // unquote returns the value of a valid JSON string.
-func unquote(quoted []byte) string {
-	if !hasEscape(quoted) {
-		return string(quoted[1 : len(quoted)-1])
-	}
-
-	var text string
-	_ = json.Unmarshal(quoted, &text) // It cannot fail, because the scanner has checked the string.
-	return text
-}
+func unquote(quoted []byte) string { return string(jsonscan.Unquote(quoted)) }
