@@ -22,7 +22,7 @@ const (
 var errStopIteration = errors.New("the reader wants no more events")
 
 // Events iterates over the committed events of a channel, starting at o.From. It yields each event once and in order, and
-// stops after an error. The caller may retain the events.
+// stops after an error. The caller may retain the events, unless o.ReuseRaw is set.
 //
 // By default, the iteration ends at the newest event that the node has. With o.Follow it waits for new events and survives
 // the loss of a node, so it only ends when ctx does or on a permanent error. If the cluster has lost the end of its log,
@@ -35,7 +35,9 @@ func (c *Client) Events(ctx context.Context, channel string, o TailOptions) iter
 		}
 
 		err := read(ctx, channel, o, func(e TailEvent) error {
-			e.Raw = bytes.Clone(e.Raw)
+			if !o.ReuseRaw {
+				e.Raw = bytes.Clone(e.Raw)
+			}
 			if !yield(e, nil) {
 				return errStopIteration
 			}

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"penstock/client/apitype"
+	"penstock/client/jsonscan"
 )
 
 // TailOptions select committed events.
@@ -26,6 +26,8 @@ type TailOptions struct {
 	Follow bool
 	// AcceptedAt asks for the time at which each event was accepted. Raw then has the extension penstockaccepted.
 	AcceptedAt bool
+	// ReuseRaw saves Events a copy of each event. Raw is then valid only until the next iteration, as in Tail.
+	ReuseRaw bool
 
 	// OnMissing, if set, is called with the range of log indexes whose events are retained but not available on any
 	// reachable node. Such events are only skipped if From is unset.
@@ -170,23 +172,64 @@ func readLine(r *bufio.Reader, limit int) ([]byte, error) {
 	}
 }
 
+// parseTailLine validates a line, and decodes only the attributes that a TailEvent has. With encoding/json, reading a page
+// would cost several times as much as serving it.
 func parseTailLine(line []byte) (TailEvent, error) {
-	var head struct {
-		ID       string    `json:"id"`
-		Source   string    `json:"source"`
-		Index    uint64    `json:"penstockindex"`
-		Ordinal  uint32    `json:"penstockordinal"`
-		Accepted time.Time `json:"penstockaccepted"`
-	}
-	if err := json.Unmarshal(line, &head); err != nil {
-		return TailEvent{}, fmt.Errorf("read event of page: %w", err)
+	s := jsonscan.Scanner{Text: line, Depth: jsonscan.DecoderDepth}
+	start := s.Space(0)
+	if start == len(line) || line[start] != '{' {
+		return TailEvent{}, errors.New("read event of page: the line is not a JSON object")
 	}
 
-	return TailEvent{
-		Position:   apitype.Position{Index: head.Index, Ordinal: head.Ordinal},
-		ID:         head.ID,
-		Source:     head.Source,
-		Raw:        line,
-		AcceptedAt: head.Accepted,
-	}, nil
+	e := TailEvent{Raw: line}
+	end := s.Object(start, s.Depth, func(key, keyEnd, value int) int {
+		valueEnd := s.Value(value, s.Depth-1)
+		if s.Err != nil {
+			return valueEnd
+		}
+
+		name := jsonscan.Unquote(line[key:keyEnd])
+		if err := e.setAttribute(name, line[value:valueEnd]); err != nil {
+			return s.Fail(value, "%s: %v", name, err)
+		}
+		return valueEnd
+	})
+	if rest := s.Space(end); rest < len(line) {
+		s.Unexpected(rest, "the end of the line")
+	}
+
+	if s.Err != nil {
+		return TailEvent{}, fmt.Errorf("read event of page: byte %d: %s", s.Err.At, s.Err.Reason)
+	}
+	return e, nil
+}
+
+// setAttribute decodes a valid JSON value into the field for that attribute, if there is one.
+func (e *TailEvent) setAttribute(name, value []byte) (err error) {
+	if string(value) == "null" {
+		return nil
+	}
+
+	switch string(name) {
+	case "id":
+		e.ID, err = stringValue(value)
+	case "source":
+		e.Source, err = stringValue(value)
+	case "penstockindex":
+		e.Position.Index, err = strconv.ParseUint(string(value), 10, 64)
+	case "penstockordinal":
+		var ordinal uint64
+		ordinal, err = strconv.ParseUint(string(value), 10, 32)
+		e.Position.Ordinal = uint32(ordinal)
+	case "penstockaccepted":
+		err = e.AcceptedAt.UnmarshalJSON(value)
+	}
+	return err
+}
+
+func stringValue(value []byte) (string, error) {
+	if value[0] != '"' {
+		return "", errors.New("not a string")
+	}
+	return string(jsonscan.Unquote(value)), nil
 }
