@@ -64,16 +64,18 @@ func row(w io.Writer, cells ...any) {
 }
 
 // sanitize makes s safe for one table cell. It replaces characters one for one, so that columns stay aligned.
-func sanitize(s string) string {
-	return strings.Map(func(r rune) rune {
-		switch {
-		case r == '\t' || r == '\n':
-			return ' '
-		case controlsTerminal(r):
-			return unicode.ReplacementChar
-		}
+func sanitize(s string) string { return strings.Map(sanitizeRune, s) }
+
+func sanitizeRune(r rune) rune {
+	switch {
+	case ' ' <= r && r <= '~': // nearly all text
 		return r
-	}, s)
+	case r == '\t' || r == '\n':
+		return ' '
+	case controlsTerminal(r):
+		return unicode.ReplacementChar
+	}
+	return r
 }
 
 func yesNo(b bool) string {

@@ -6,11 +6,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"iter"
-	"strings"
 	"syscall"
 	"time"
+	"unicode"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
@@ -18,6 +17,7 @@ import (
 	"penstock/client"
 	"penstock/client/apitype"
 	"penstock/event"
+	"penstock/internal/humanize"
 )
 
 func (a *app) tailCommand() *cobra.Command {
@@ -47,6 +47,7 @@ With --output csv, each row has an event's attributes and its whole data.`,
 			}
 
 			o.AcceptedAt = a.output != "json"
+			o.ReuseRaw = true
 			return a.tail(cmd.Context(), list[0], o, limit)
 		},
 	}
@@ -82,7 +83,11 @@ func (a *app) tail(ctx context.Context, channel string, o client.TailOptions, li
 	defer cancel()
 
 	out := bufio.NewWriterSize(a.payloadOut(), 64<<10)
+	bar := a.tailProgress(o.Follow)
+	defer bar.end()
+
 	o.OnMissing = func(first, last uint64) {
+		bar.end()
 		fmt.Fprintf(a.stderr, "warning: events at the indexes %d to %d are missing, because no reachable node has that part of the log\n", first, last)
 	}
 	o.OnOutage = func(err error) {
@@ -93,12 +98,43 @@ func (a *app) tail(ctx context.Context, channel string, o client.TailOptions, li
 			"some events above may no longer exist, and some may be printed again", from.Index)})
 	}
 
-	err = a.printEvents(out, c.Events(ctx, channel, o), o.Follow, limit)
+	err = a.printEvents(out, showRead(bar, c.Events(ctx, channel, o)), o.Follow, limit)
 	err = errors.Join(ignoreInterrupt(err), ignoreInterrupt(out.Flush()))
 	if first, gone := client.Gone(err); gone {
 		return fmt.Errorf("%w (continue with --from %d)", err, first)
 	}
 	return err
+}
+
+// tailProgress returns a line that is silent unless the command has an end and writes to a file. On a terminal the events show
+// the progress themselves, and the other end of a pipe may be a pager or a filter that prints on the same terminal.
+func (a *app) tailProgress(follow bool) *progress {
+	if follow || isTerminal(a.stdout) || isPipe(a.stdout) {
+		return &progress{}
+	}
+	return a.progress()
+}
+
+// progressStepBytes is how much is read between two updates, because formatting the line costs as much as printing an event.
+const progressStepBytes = 256 << 10
+
+// showRead passes the events on, and shows how many have been read.
+func showRead(bar *progress, events iter.Seq2[client.TailEvent, error]) iter.Seq2[client.TailEvent, error] {
+	return func(yield func(client.TailEvent, error) bool) {
+		var count, size, shownSize uint64
+		for e, err := range events {
+			if !yield(e, err) {
+				return
+			}
+
+			count++
+			size += uint64(len(e.Raw))
+			if size-shownSize >= progressStepBytes {
+				shownSize = size
+				bar.show(0, 0, fmt.Sprintf("read %s, %s, %s/s", humanize.Count(count, "event"), humanize.Bytes(size), humanize.Rate(bar.perSecond(count))))
+			}
+		}
+	}
 }
 
 // printEvents stops after limit events, unless that is 0. If live is set, it shows each event as it arrives.
@@ -156,34 +192,78 @@ func ignoreInterrupt(err error) error {
 // maxShownData is the number of characters of an event's data that one line shows.
 const maxShownData = 100
 
-func (a *app) printEvent(w io.Writer, e client.TailEvent) error {
-	if a.output == "json" {
-		_, err := fmt.Fprintf(w, "%s\n", e.Raw)
+func (a *app) printEvent(out *bufio.Writer, e client.TailEvent) error {
+	line, err := a.appendEvent(out.AvailableBuffer(), e)
+	if err != nil {
 		return err
+	}
+
+	// A buffer that fills up in the middle of a line could split a character, which the escaper would take for invalid bytes.
+	if len(line) > out.Available() {
+		if err := out.Flush(); err != nil {
+			return err
+		}
+	}
+
+	_, err = out.Write(line)
+	return err
+}
+
+// appendEvent appends the line for an event, with its newline.
+func (a *app) appendEvent(line []byte, e client.TailEvent) ([]byte, error) {
+	if a.output == "json" {
+		return append(append(line, e.Raw...), '\n'), nil
 	}
 
 	ev, err := event.ParseStructured(e.Raw)
 	if err != nil {
-		return fmt.Errorf("event at %s: %w", e.Position, err)
+		return nil, fmt.Errorf("event at %s: %w", e.Position, err)
 	}
 
-	data := fmt.Sprintf("(%d bytes)", len(ev.Data))
-	if utf8.Valid(ev.Data) {
-		data = sanitize(strings.Join(strings.Fields(string(ev.Data[:min(len(ev.Data), 4*maxShownData)])), " "))
-		if r := []rune(data); len(r) > maxShownData {
-			data = string(r[:maxShownData]) + "…"
-		}
-	}
-
-	at := "-"
-	if !e.AcceptedAt.IsZero() {
-		at = e.AcceptedAt.UTC().Format(time.RFC3339)
-	}
-
-	position := ""
 	if a.output == "wide" {
-		position = fmt.Sprintf("%-10s  ", e.Position)
+		line = fmt.Appendf(line, "%-10s  ", e.Position)
 	}
-	_, err = fmt.Fprintf(w, "%s%-20s  %s  %s  %s  %s\n", position, at, sanitize(ev.Type), sanitize(ev.Source), sanitize(ev.ID), data)
-	return err
+	if e.AcceptedAt.IsZero() {
+		line = fmt.Appendf(line, "%-20s", "-")
+	} else {
+		line = e.AcceptedAt.UTC().AppendFormat(line, time.RFC3339)
+	}
+
+	const gap = "  "
+	for _, attribute := range []string{ev.Type, ev.Source, ev.ID} {
+		line = append(append(line, gap...), sanitize(attribute)...)
+	}
+	line = appendShownData(append(line, gap...), ev.Data)
+	return append(line, '\n'), nil
+}
+
+// appendShownData appends the start of the data with one space for each run of white space, or only its size if it is not text.
+func appendShownData(line, data []byte) []byte {
+	if !utf8.Valid(data) {
+		return fmt.Appendf(line, "(%d bytes)", len(data))
+	}
+
+	shown := 0
+	afterSpace := false
+	for rest := data[:min(len(data), utf8.UTFMax*maxShownData)]; len(rest) > 0; {
+		r, size := utf8.DecodeRune(rest)
+		rest = rest[size:]
+		if unicode.IsSpace(r) {
+			afterSpace = shown > 0
+			continue
+		}
+
+		if afterSpace && shown < maxShownData {
+			line = append(line, ' ')
+			shown++
+		}
+		if shown == maxShownData {
+			return append(line, "…"...)
+		}
+
+		line = utf8.AppendRune(line, sanitizeRune(r))
+		shown++
+		afterSpace = false
+	}
+	return line
 }

@@ -35,7 +35,11 @@ func (e escaper) Write(p []byte) (int, error) {
 
 // controlsTerminal reports whether r can move the cursor, start an escape sequence or reorder text.
 func controlsTerminal(r rune) bool {
-	return r != '\n' && r != '\t' && unicode.In(r, unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
+	// Most text is answered here, without a search in the tables.
+	if r <= unicode.MaxLatin1 {
+		return r != '\n' && r != '\t' && unicode.IsControl(r)
+	}
+	return unicode.In(r, unicode.Bidi_Control, unicode.Zl, unicode.Zp)
 }
 
 // unescaped returns the writer behind an escaper.
@@ -61,6 +65,17 @@ func isTerminal(stream any) bool {
 		return s.IsTerminal()
 	}
 	return false
+}
+
+// isPipe reports whether another program reads what is written to w. Some shells make their pipes from sockets.
+func isPipe(w io.Writer) bool {
+	f, ok := unescaped(w).(*os.File)
+	if !ok {
+		return false
+	}
+
+	info, err := f.Stat()
+	return err == nil && info.Mode()&(os.ModeNamedPipe|os.ModeSocket) != 0
 }
 
 // terminalSize returns the dimensions of the terminal behind w, or a default if they are unknown.
