@@ -51,9 +51,8 @@ func (n *fieldNames) look(e *event.Event) {
 		return
 	}
 
-	// A name with an escape is spelled differently in the text.
 	n.sampling = n.report.Compared <= sampledEvents
-	if !n.sampling && !bytes.Contains(text, n.lastName) && bytes.IndexByte(text, '\\') < 0 {
+	if !n.sampling && !mayContain(text, n.lastName) {
 		return
 	}
 

@@ -140,7 +140,7 @@ func (p *page) match(ctx context.Context, it logread.Item) (e event.Event, resul
 	return e, result, err
 }
 
-// matchData compares the word and the field. It parses only data that has the bytes of the field's value.
+// matchData compares the word and the field.
 func (p *page) matchData(ctx context.Context, e *event.Event) (bool, error) {
 	word, field := p.query.Word, p.query.Field
 	if word == "" && field.Path == "" {
@@ -155,7 +155,7 @@ func (p *page) matchData(ctx context.Context, e *event.Event) (bool, error) {
 	if word != "" && !hasWord(e, word) {
 		return false, nil
 	}
-	return field.Path == "" || (field.mayMatch(e) && field.matches(e)), nil
+	return field.Path == "" || field.matches(e), nil
 }
 
 // decode returns the item's event. It waits for a core before the first event of each request, because that decompresses

@@ -2,13 +2,14 @@ package search
 
 import (
 	"bytes"
-	"encoding/json"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf16"
 	"unicode/utf8"
 
+	"penstock/client/jsonscan"
 	"penstock/event"
 	"penstock/internal/fields"
 )
@@ -109,46 +110,94 @@ type Field struct {
 	Value string
 }
 
-// mayMatch is a cheap prefilter that looks for the field's value in the event's JSON text. It returns false for most events
-// that do not match.
-func (f Field) mayMatch(e *event.Event) bool {
-	text, err := fields.JSON(e)
-	return err == nil && bytes.Contains(unescape(text), []byte(trimFraction(f.Value)))
-}
-
+// matches scans the event's JSON without decoding it, and only if the text may have the value.
 func (f Field) matches(e *event.Event) bool {
-	doc, err := fields.Of(e)
-	return err == nil && (f.foundIn(doc, f.Path) || f.foundIn(map[string]any{"data": doc}, f.Path))
+	text, err := fields.JSON(e)
+	if err != nil || !mayContain(text, []byte(trimFraction(f.Value))) {
+		return false
+	}
+
+	rest, hasPrefix := pathBelow([]byte("data"), f.Path)
+	if !hasPrefix {
+		return f.foundIn(text, f.Path)
+	}
+
+	// The data may have a member with that name too.
+	return f.foundIn(text, rest) || (mayContain(text, []byte(`"data`)) && f.foundIn(text, f.Path))
 }
 
-// foundIn follows the rest of the path. A name may have dots of its own.
-func (f Field) foundIn(v any, path string) bool {
-	switch v := v.(type) {
-	case []any:
-		for _, item := range v {
-			if f.foundIn(item, path) {
-				return true
-			}
-		}
-	case map[string]any:
-		for end := 1; end <= len(path); end++ {
-			if end < len(path) && path[end] != '.' {
-				continue
-			}
-			if child, ok := v[path[:end]]; ok && f.foundIn(child, strings.TrimPrefix(path[end:], ".")) {
-				return true
-			}
-		}
-	case string:
-		return path == "" && v == f.Value
-	case json.Number:
-		return path == "" && trimFraction(string(v)) == trimFraction(f.Value)
-	case bool:
-		return path == "" && strconv.FormatBool(v) == f.Value
-	case nil:
-		return path == "" && f.Value == "null"
+// mayContain reports whether JSON text has the part, or has an escape, with which the part could be spelled differently.
+func mayContain(text, part []byte) bool {
+	return bytes.IndexByte(text, '\\') >= 0 || bytes.Contains(text, part)
+}
+
+func (f Field) foundIn(text []byte, path string) bool {
+	s := jsonscan.Scanner{Text: text}
+	found, _ := f.foundAt(&s, s.Space(0), jsonscan.DecoderDepth, path)
+	return found && s.Err == nil
+}
+
+// foundAt follows the rest of the path into the value at an index, and returns the index after that value.
+func (f Field) foundAt(s *jsonscan.Scanner, at, depth int, path string) (found bool, end int) {
+	switch {
+	case at < len(s.Text) && s.Text[at] == '[':
+		end = s.Array(at, depth, func(item int) int {
+			inItem, itemEnd := f.foundAt(s, item, depth-1, path)
+			found = found || inItem
+			return itemEnd
+		})
+		return found, end
+
+	case at < len(s.Text) && s.Text[at] == '{':
+		return f.foundInObject(s, at, depth, path)
 	}
-	return false
+
+	end = s.Value(at, depth)
+	return path == "" && s.Err == nil && f.equals(s.Text[at:end]), end
+}
+
+func (f Field) foundInObject(s *jsonscan.Scanner, at, depth int, path string) (found bool, end int) {
+	// Several names can lead to the value, such as "a" and "a.b". All begin the path, so their lengths tell them apart.
+	var matching []int
+
+	end = s.Object(at, depth, func(key, keyEnd, value int) int {
+		name := jsonscan.Unquote(s.Text[key:keyEnd])
+		rest, onPath := pathBelow(name, path)
+		if !onPath {
+			return s.Value(value, depth-1)
+		}
+
+		// If a name occurs twice, the last one counts, as in filters.
+		matching = slices.DeleteFunc(matching, func(length int) bool { return length == len(name) })
+		inMember, valueEnd := f.foundAt(s, value, depth-1, rest)
+		if inMember {
+			matching = append(matching, len(name))
+		}
+		return valueEnd
+	})
+	return len(matching) > 0, end
+}
+
+// pathBelow returns what is left of a path that begins with the name. A name may have dots of its own.
+func pathBelow(name []byte, path string) (rest string, ok bool) {
+	if len(name) == 0 || len(name) > len(path) || path[:len(name)] != string(name) {
+		return "", false
+	}
+	if len(name) == len(path) {
+		return "", true
+	}
+	return strings.CutPrefix(path[len(name):], ".")
+}
+
+// equals compares the field's value with a string, a number, true, false or null in JSON.
+func (f Field) equals(scalar []byte) bool {
+	switch scalar[0] {
+	case '"':
+		return string(jsonscan.Unquote(scalar)) == f.Value
+	case 't', 'f', 'n':
+		return string(scalar) == f.Value
+	}
+	return trimFraction(string(scalar)) == trimFraction(f.Value)
 }
 
 // trimFraction turns 12.50 into 12.5, and 12.0 into 12. The result is always a prefix of the text.

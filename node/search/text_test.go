@@ -1,12 +1,16 @@
 package search
 
 import (
+	"encoding/json"
+	"math/rand/v2"
+	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"penstock/event"
+	"penstock/internal/fields"
 )
 
 func withJSON(data string) *event.Event {
@@ -44,7 +48,7 @@ func TestAFieldMatchesNumbersAndStringsAtItsPath(t *testing.T) {
 	} {
 		path, value, _ := strings.Cut(c.term, "=")
 		f, e := Field{Path: path, Value: value}, withJSON(c.data)
-		require.Equal(t, c.want, f.mayMatch(e) && f.matches(e), "%s in %s", c.term, c.data)
+		require.Equal(t, c.want, f.matches(e), "%s in %s", c.term, c.data)
 	}
 }
 
@@ -52,4 +56,93 @@ func TestAnEventWithoutTheValueIsNotParsed(t *testing.T) {
 	p, e := &page{query: Query{Field: Field{Path: "order", Value: "4711"}}}, withJSON(`{"order":17,"items":[1,2,3]}`)
 	ctx := t.Context()
 	require.Zero(t, testing.AllocsPerRun(10, func() { _, _ = p.matchData(ctx, e) }))
+}
+
+var orderWithItems = `{"order":17,"items":[` + strings.Repeat(`{"sku":"KOLA-17","title":"a box of things","quantity":3},`, 16) + `{}]}`
+
+func TestAnEventWithTheValueElsewhereIsNotDecoded(t *testing.T) {
+	f, e := Field{Path: "items.quantity", Value: "7"}, withJSON(orderWithItems)
+	require.Zero(t, testing.AllocsPerRun(10, func() { f.matches(e) }))
+}
+
+func BenchmarkFieldWithACommonValue(b *testing.B) {
+	f, e := Field{Path: "items.quantity", Value: "7"}, withJSON(orderWithItems)
+
+	b.SetBytes(int64(len(e.Data)))
+	b.ReportAllocs()
+	for b.Loop() {
+		f.matches(e)
+	}
+}
+
+// foundInDecoded is the reference for Field.matches, on the types of encoding/json.
+func foundInDecoded(v any, path, value string) bool {
+	switch v := v.(type) {
+	case []any:
+		for _, item := range v {
+			if foundInDecoded(item, path, value) {
+				return true
+			}
+		}
+	case map[string]any:
+		for end := 1; end <= len(path); end++ {
+			if end < len(path) && path[end] != '.' {
+				continue
+			}
+			if child, ok := v[path[:end]]; ok && foundInDecoded(child, strings.TrimPrefix(path[end:], "."), value) {
+				return true
+			}
+		}
+	case string:
+		return path == "" && v == value
+	case json.Number:
+		return path == "" && trimFraction(string(v)) == trimFraction(value)
+	case bool:
+		return path == "" && strconv.FormatBool(v) == value
+	case nil:
+		return path == "" && value == "null"
+	}
+	return false
+}
+
+func pick(random *rand.Rand, choices ...string) string { return choices[random.IntN(len(choices))] }
+
+// randomJSON uses so few names that they often repeat and match.
+func randomJSON(random *rand.Rand, depth int) string {
+	if depth == 0 || random.IntN(4) == 0 {
+		return pick(random, `1`, `1.0`, `10`, `1.50`, `1e0`, `"1"`, `"\u0031"`, `"1.0"`, `""`, `"ü"`, `"\u00fc"`, `"\ud83d"`, `true`, `null`)
+	}
+
+	parts := make([]string, random.IntN(5))
+	for i := range parts {
+		parts[i] = randomJSON(random, depth-1)
+	}
+	if random.IntN(4) == 0 {
+		return "[" + strings.Join(parts, " ,") + "]"
+	}
+
+	for i := range parts {
+		parts[i] = pick(random, `"a"`, `"a"`, `"\u0061"`, `"b"`, `"a.b"`, `"a."`, `""`, `"data"`, `"d\u0061ta"`, `"data.a"`) + ": " + parts[i]
+	}
+	return " {" + strings.Join(parts, ",") + "}"
+}
+
+func TestAFieldMatchesAsInTheDecodedData(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	matched := 0
+	for range 100_000 {
+		e := withJSON(randomJSON(random, 3))
+		f := Field{
+			Path:  pick(random, "a", "b", "a.b", "a.a", "a.", "a..b", ".a", "a.b.a", "data", "data.", "data.a", "data.a.b", "database"),
+			Value: pick(random, "1", "1.0", "1.5", "10", "1e0", "", "ü", "true", "null"),
+		}
+
+		doc, err := fields.Of(e)
+		want := err == nil && (foundInDecoded(doc, f.Path, f.Value) || foundInDecoded(map[string]any{"data": doc}, f.Path, f.Value))
+		require.Equal(t, want, f.matches(e), "%+v in %s", f, e.Data)
+		if want {
+			matched++
+		}
+	}
+	require.Greater(t, matched, 1000)
 }
