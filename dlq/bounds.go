@@ -236,12 +236,12 @@ func (v *Volume) reindex() error {
 		}
 
 		s.replaced = 0
-		err := v.eachLine(sealedName(s.number), -1, func(_ span, line []byte, whole bool) error {
+		err := v.eachLine(sealedName(s.number), -1, func(at span, line []byte, whole bool) error {
 			if id, state, ok := headOf(line); ok && whole && checkLine(line) == nil {
 				h := hashID(id)
-				if at, held := v.index.at[h]; !held {
-					v.index.put(h, newIndexEntry(s.number, state))
-				} else if at.number() != s.number {
+				if latest, held := v.index.at[h]; !held || latest.number() == s.number {
+					v.index.put(h, newIndexEntry(s.number, at.from, state))
+				} else {
 					s.replaced++
 				}
 			}
@@ -339,11 +339,8 @@ func (v *Volume) merge(i int) error {
 	}
 
 	// From here on the newer file also contains every record of the older one.
-	for h, p := range v.index.at {
-		if p.number() == older.number {
-			v.index.at[h] = newIndexEntry(newer.number, p.state())
-		}
-	}
+	v.index.move(newer.number, newer.number, func(offset int64) int64 { return older.size + offset })
+	v.index.move(older.number, newer.number, func(offset int64) int64 { return offset })
 
 	newer.damaged = newer.damaged || older.damaged
 	newer.size += older.size

@@ -7,8 +7,8 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// index maps each id to the file with its latest record. It takes about 24 bytes per id, or 120 MB for 5 GB
-// of 1 kB records. Ids with the same 64-bit hash count as one, but Get compares the full id.
+// index maps each id to the place of its latest record. It takes about 40 bytes per id, or 200 MB for 5 GB
+// of 1 kB records. Ids with the same 64-bit hash count as one, but a lookup compares the full id.
 type index struct {
 	at     map[uint64]indexEntry
 	counts [len(states)]int
@@ -17,19 +17,22 @@ type index struct {
 // states lists the states in the order of their numbers in an indexEntry.
 var states = [...]State{Dead, Poison, Parked}
 
-// indexEntry is the number of the file that holds the latest record of an id, and the state of that record.
-type indexEntry uint64
+// indexEntry says where the latest record of an id is, and which state it has.
+type indexEntry struct {
+	numberAndState uint64 // The file's number and the state share a word to keep the index small.
+	offset         int64  // of the line in its file
+}
 
 const stateBits = 2
 
-func newIndexEntry(number uint64, s State) indexEntry {
-	return indexEntry(number<<stateBits) | indexEntry(stateNumber(s))
+func newIndexEntry(number uint64, offset int64, s State) indexEntry {
+	return indexEntry{numberAndState: number<<stateBits | uint64(stateNumber(s)), offset: offset}
 }
 
 func stateNumber(s State) int { return max(0, slices.Index(states[:], s)) }
 
-func (p indexEntry) number() uint64 { return uint64(p >> stateBits) }
-func (p indexEntry) state() State   { return states[p&(1<<stateBits-1)] }
+func (p indexEntry) number() uint64 { return p.numberAndState >> stateBits }
+func (p indexEntry) state() State   { return states[p.numberAndState&(1<<stateBits-1)] }
 
 func newIndex() index { return index{at: map[uint64]indexEntry{}} }
 
@@ -67,6 +70,21 @@ func (x *index) dropFile(number uint64) {
 			x.drop(h)
 		}
 	}
+}
+
+// move follows the records of file from, whose lines are now in file to, at the offsets that newOffset returns.
+func (x *index) move(from, to uint64, newOffset func(old int64) int64) {
+	for h, p := range x.at {
+		if p.number() == from {
+			x.at[h] = newIndexEntry(to, newOffset(p.offset), p.state())
+		}
+	}
+}
+
+// IDOfLine returns the id of a record without parsing its line. ok is false unless the line is intact and of this format.
+func IDOfLine(line []byte) (id string, ok bool) {
+	head, _, ok := headOf(line)
+	return string(head), ok && checkLine(line) == nil
 }
 
 // StateOfLine returns the state of a record without parsing its line.

@@ -116,7 +116,7 @@ func (v *Volume) scrub(number uint64, name, target string) (segment, error) {
 		if line != nil && whole {
 			r, err := scanLine(line)
 			if err == nil {
-				v.count(&s, number, &r)
+				v.count(&s, number, s.size, &r) // The offset is the one that it has once the bad lines are gone.
 				s.size += at.to - at.from
 				s.charge(channelOf(line), at.to-at.from)
 				return nil
@@ -144,6 +144,7 @@ func (v *Volume) scrub(number uint64, name, target string) (segment, error) {
 		case vfs.IsNoSpace(err) && !vfs.NoDescriptor(err):
 			v.log.Error("invalid lines skipped, because there is no space to move them to the quarantine file", "file", name, "lines", len(bad))
 			s.skip(bad)
+			v.index.move(number, number, func(offset int64) int64 { return offsetAmong(bad, offset) })
 		default:
 			return s, fmt.Errorf("quarantine %d lines of %s: %w", len(bad), name, err)
 		}
@@ -153,6 +154,17 @@ func (v *Volume) scrub(number uint64, name, target string) (segment, error) {
 		return s, fmt.Errorf("recover %s: %w", name, err)
 	}
 	return s, nil
+}
+
+// offsetAmong turns the offset that a line would have without the bad spans into the one that it has among them.
+func offsetAmong(bad []span, offset int64) int64 {
+	for _, b := range bad {
+		if b.from > offset {
+			break
+		}
+		offset += b.to - b.from
+	}
+	return offset
 }
 
 // separate durably copies a file's valid lines, which have good bytes, to the temporary file of target, and the bad ones to the

@@ -15,10 +15,13 @@ import (
 
 // writtenReplays returns the number of replays that the first record has in its file.
 func writtenReplays(t *testing.T, v *Volume) int {
-	r, found, err := v.find(1, record(1).ID)
-	require.NoError(t, err)
-	require.True(t, found)
-	return r.RedeliveryCount
+	for _, r := range slices.Backward(storedRecords(t, v)) {
+		if r.ID == record(1).ID {
+			return r.RedeliveryCount
+		}
+	}
+	require.Fail(t, "the record is in no file")
+	return 0
 }
 
 // Rewriting a file for each failed replay would be expensive, so NoteReplays buffers them for up to maxReplayWait.

@@ -1,6 +1,7 @@
 package dlq
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -367,8 +368,10 @@ func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record
 	}
 
 	v.markHealthy()
-	for i := range records {
-		v.count(&v.active, v.next, &records[i])
+	offset := v.active.size - int64(len(lines))
+	for i, line := range slices.Collect(bytes.Lines(lines)) {
+		v.count(&v.active, v.next, offset, &records[i])
+		offset += int64(len(line))
 	}
 
 	if v.active.size >= v.cfg.SegmentBytes {
@@ -381,8 +384,8 @@ func (v *Volume) appendLines(ctx context.Context, lines []byte, records []Record
 	return nil
 }
 
-// count adds a record to the index and to the statistics of segment s, which has the given number.
-func (v *Volume) count(s *segment, number uint64, r *Record) {
+// count adds the record at an offset to the index and to the statistics of segment s, which has the given number.
+func (v *Volume) count(s *segment, number uint64, offset int64, r *Record) {
 	s.note(r.EmitterRef, r.State, r.At)
 
 	// When an older file is read again, the records of later files still supersede its own.
@@ -392,7 +395,7 @@ func (v *Volume) count(s *segment, number uint64, r *Record) {
 		return
 	}
 
-	before, duplicate := v.index.put(hash, newIndexEntry(number, r.State))
+	before, duplicate := v.index.put(hash, newIndexEntry(number, offset, r.State))
 	switch {
 	case !duplicate:
 	case before == number:
