@@ -71,19 +71,15 @@ func (c *Client) DiscardSelected(ctx context.Context, r apitype.DiscardRequest) 
 
 // DeadLetters returns the matching dead letters, fetching them page by page.
 func (c *Client) DeadLetters(ctx context.Context, f DeadLetterFilter) ([]apitype.DeadLetter, error) {
-	q := f.query()
-	if f.Events {
-		q.Set("events", "1")
-	}
-
 	all := []apitype.DeadLetter{}
-	for {
+	for after := ""; ; {
+		rest := f
 		if f.Limit > 0 {
-			q.Set("limit", strconv.Itoa(min(f.Limit-len(all), maxPage)))
+			rest.Limit -= len(all)
 		}
 
-		var page apitype.DeadLetterPage
-		if err := c.read(ctx, path("dlq"), q, &page); err != nil {
+		page, err := c.DeadLetterPage(ctx, rest, after)
+		if err != nil {
 			return nil, err
 		}
 		all = append(all, page.DeadLetters...)
@@ -91,8 +87,33 @@ func (c *Client) DeadLetters(ctx context.Context, f DeadLetterFilter) ([]apitype
 		if page.Next == "" || (f.Limit > 0 && len(all) >= f.Limit) {
 			return all, nil
 		}
-		q.Set("after", page.Next)
+		after = page.Next
 	}
+}
+
+// DeadLetterPage returns one page of DeadLetters. Pass "" as after for the first page, and the previous page's Next after that.
+func (c *Client) DeadLetterPage(ctx context.Context, f DeadLetterFilter, after string) (apitype.DeadLetterPage, error) {
+	q := f.query()
+	if f.Events {
+		q.Set("events", "1")
+	}
+	if f.Limit > 0 {
+		q.Set("limit", strconv.Itoa(min(f.Limit, maxPage)))
+	}
+	if after != "" {
+		q.Set("after", after)
+	}
+
+	var out apitype.DeadLetterPage
+	err := c.read(ctx, path("dlq"), q, &out)
+	return out, err
+}
+
+// LookUp finds many events and dead letters at once. A node of 0.3.0 rejects it.
+func (c *Client) LookUp(ctx context.Context, r apitype.LookupRequest) (apitype.LookedUp, error) {
+	var out apitype.LookedUp
+	err := c.send(ctx, request{method: http.MethodPost, path: path("lookup")}, r, &out)
+	return out, err
 }
 
 // DeadLetter returns one dead letter as the node sent it: an apitype.DeadLetter or an apitype.ResolvedLetter.

@@ -199,6 +199,32 @@ type Found struct {
 	Seq          uint64
 }
 
+// LookupAll is Lookup for many hashes in one channel, and passes over its window only once.
+func (m *Machine) LookupAll(channelIndex uint64, idHashes map[uint64]bool) map[uint64][]Found {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+
+	all := map[uint64][]Found{}
+	for _, c := range m.mu.order {
+		if c.index != channelIndex {
+			continue
+		}
+		for _, chunk := range c.dedup.chunks {
+			for i, id := range chunk.ids {
+				if idHashes[id] {
+					at := chunk.at(i)
+					all[id] = append(all[id], Found{ChannelIndex: c.index, Position: at.position, Seq: at.seq})
+				}
+			}
+		}
+	}
+
+	for _, same := range all {
+		slices.SortStableFunc(same, func(a, b Found) int { return a.Position.Compare(b.Position) })
+	}
+	return all
+}
+
 // Lookup finds events in the dedup window by event.IDHashOf, oldest first. Hashes can collide, so the caller
 // must compare the ids.
 func (m *Machine) Lookup(idHash uint64) []Found {

@@ -16,6 +16,47 @@ type Explained struct {
 	Incomplete bool `json:"incomplete,omitempty"`
 }
 
+// MaxLookupIDs limits each of the lists in a LookupRequest.
+const MaxLookupIDs = 1000
+
+// LookupRequest asks for many events and dead letters at once.
+type LookupRequest struct {
+	// Channel is that of the events. It is required with EventIDs.
+	Channel string `json:"channel,omitempty"`
+	// Emitter, unless it is empty, is the only one whose deliveries are described.
+	Emitter string `json:"emitter,omitempty"`
+	// EventIDs are the ids that producers gave to events.
+	EventIDs []string `json:"event_ids,omitempty"`
+	// Until is the SearchedBackTo of the previous response.
+	Until string `json:"until,omitempty"`
+	// DeadLetterIDs are the ids of dead letters in any channel.
+	DeadLetterIDs []string `json:"dead_letter_ids,omitempty"`
+}
+
+// LookedUp is the response to a LookupRequest. It leaves out the ids that were not found.
+type LookedUp struct {
+	Events []EventsWithID `json:"events"`
+	// SearchedBackTo is set if the scan of the log ran out of time. To look further, send it as Until with the ids that are left.
+	SearchedBackTo string `json:"searched_back_to,omitempty"`
+	// DeadLetters has those that are open.
+	DeadLetters []LetterEmitter `json:"dead_letters"`
+}
+
+// EventsWithID has the events that share an id, with only the present state of their deliveries. A finished one is "resolved".
+type EventsWithID struct {
+	ID     string           `json:"id"`
+	Events []ExplainedEvent `json:"events"`
+	// Incomplete means that the search stopped early, so there may be more events.
+	Incomplete bool `json:"incomplete,omitempty"`
+}
+
+// LetterEmitter says which emitter a dead letter belongs to.
+type LetterEmitter struct {
+	ID      string `json:"id"`
+	Channel string `json:"channel"`
+	Emitter string `json:"emitter"`
+}
+
 // ExplainedEvent is one event and its deliveries.
 type ExplainedEvent struct {
 	ID       string   `json:"id"`

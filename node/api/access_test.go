@@ -118,6 +118,7 @@ var mayDo = map[string]string{
 	"DELETE /v1/channels/{channel}":                           "admin",
 	"POST /v1/channels/{channel}/check":                       "admin",
 	"GET /v1/events/{id...}":                                  "viewer operator admin",
+	"POST /v1/lookup":                                         "viewer operator admin",
 	"GET /v1/dlq":                                             "viewer operator admin",
 	"GET /v1/dlq/{id}":                                        "viewer operator admin",
 	"GET /v1/dlq/groups":                                      "viewer operator admin",

@@ -267,6 +267,14 @@ func (a *API) table() []route {
 
 		{pattern: "GET /v1/events/{id...}", need: needViewer, query: q("source", "channel", "until", "stale"), handle: a.paged(listed(channels.explain))},
 		{
+			pattern: "POST /v1/lookup",
+			need:    needViewer,
+			query:   q(),
+			body:    maxLookupBytes,
+			change:  true,
+			handle:  a.paged(typedBody(channels.lookUp)),
+		},
+		{
 			pattern: "GET /v1/dlq",
 			need:    needViewer,
 			query:   selectorParameters("order", "limit", "after", "events", "stale"),

@@ -18,14 +18,21 @@ import (
 	"penstock/node/storage/logread"
 )
 
-func (s *Service) explainDeliveries(ctx context.Context, q Query, f found) []apitype.Delivery {
+// deliveriesInState describes the event's deliveries to those of the emitters that are in its channel, as far as the
+// replicated state knows them.
+func (s *Service) deliveriesInState(ctx context.Context, f found, emitters []fsm.EmitterInfo) []apitype.Delivery {
 	out := []apitype.Delivery{}
-	for _, em := range s.machine.Emitters() {
+	for _, em := range emitters {
 		if em.ChannelIndex == f.channel.Index {
 			out = append(out, apitype.Delivery{Emitter: em.Emitter, Owner: em.Owner, Epoch: em.Epoch})
 			s.explainDelivery(ctx, f, em, &out[len(out)-1])
 		}
 	}
+	return out
+}
+
+func (s *Service) explainDeliveries(ctx context.Context, q Query, f found) []apitype.Delivery {
+	out := s.deliveriesInState(ctx, f, s.machine.Emitters())
 
 	var open []*resolved
 	for i := range out {

@@ -93,17 +93,22 @@ func (s *Service) Event(ctx context.Context, q Query) (out apitype.Explained, er
 	return out, nil
 }
 
-func (s *Service) describe(ctx context.Context, q Query, f found) apitype.ExplainedEvent {
-	e := apitype.ExplainedEvent{
-		ID:         q.ID,
+// identify says which event was found under an id.
+func (s *Service) identify(id string, f found) apitype.ExplainedEvent {
+	return apitype.ExplainedEvent{
+		ID:         id,
 		Source:     f.event.Source,
 		Channel:    f.channel.Name,
 		Position:   apitype.Position(f.pos),
 		Seq:        f.seq,
 		AcceptedAt: s.machine.Calendar().Timestamp(f.stamp),
 		Readable:   f.readable,
-		Deliveries: s.explainDeliveries(ctx, q, f),
 	}
+}
+
+func (s *Service) describe(ctx context.Context, q Query, f found) apitype.ExplainedEvent {
+	e := s.identify(q.ID, f)
+	e.Deliveries = s.explainDeliveries(ctx, q, f)
 
 	if f.readable {
 		e.ID = f.event.ID

@@ -51,9 +51,14 @@ func (s *Service) locate(ctx context.Context, w wanted) (out []found, complete b
 	case scan.complete():
 		return nil, true, &NotFoundError{Stamp: scan.reached}
 	case scan.progress == timeIsUp:
-		return nil, false, &NotReachedError{Stamp: roundUp(cmp.Or(scan.reached, min(w.until, s.now().UnixNano())), w.until)}
+		return nil, false, &NotReachedError{Stamp: scan.nextUntil()}
 	}
 	return nil, false, ErrUnfinished
+}
+
+// nextUntil returns the stamp from which another scan goes on after this one has used its time.
+func (s *scan) nextUntil() int64 {
+	return roundUp(cmp.Or(s.reached, min(s.until, s.now().UnixNano())), s.until)
 }
 
 // roundUp makes a stamp easier to read and to type. It stays below limit, so that the next scan gets further.
@@ -96,7 +101,12 @@ func (s *Service) addByPosition(ctx context.Context, w wanted, out []found) ([]f
 
 // remembered finds the events that the dedup table has.
 func (s *Service) remembered(w wanted) (out []found, complete bool, err error) {
-	for _, l := range s.machine.Lookup(w.hash) {
+	return s.readRemembered(w, s.machine.Lookup(event.IDHashOf(w.id)))
+}
+
+// readRemembered returns the wanted events among those that the dedup table has under the hash of an id.
+func (s *Service) readRemembered(w wanted, candidates []fsm.Found) (out []found, complete bool, err error) {
+	for _, l := range candidates {
 		if len(out) == maxExplained {
 			return out, false, nil
 		}
@@ -109,7 +119,7 @@ func (s *Service) remembered(w wanted) (out []found, complete bool, err error) {
 		if err := f.read(s.reader); err != nil {
 			return nil, false, err
 		}
-		if f.readable && !w.matches(&f.event) {
+		if f.readable && w.matchingID(&f.event) == "" {
 			continue
 		}
 		out = append(out, f)

@@ -3,9 +3,11 @@ package explain
 import (
 	"context"
 	"errors"
+	"maps"
 	"math"
 	"slices"
 	"sort"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -26,7 +28,7 @@ const (
 	madeBeforeStamp = time.Minute
 )
 
-// scan is one search of the log for an id. No index has ids outside the dedup window, or webhook-ids.
+// scan is one search of the log for some ids. No index has ids outside the dedup window, or webhook-ids.
 type scan struct {
 	*Service
 	wanted
@@ -34,7 +36,10 @@ type scan struct {
 	end   time.Time // of scanTime
 
 	events   []found
-	reached  int64 // the stamp down to which the scan has seen everything; 0 before its first step
+	seen     map[event.Position]bool // of events
+	counts   map[string]int          // of events, by wanted id
+	settled  map[string]progress     // foundAll or foundEnough, for the ids that the scan no longer looks for
+	reached  int64                   // the stamp down to which the scan has seen everything; 0 before its first step
 	progress progress
 	lost     bool // it has passed a lost entry, or could not number an event because of one
 }
@@ -58,7 +63,11 @@ func (s *Service) scanFor(ctx context.Context, w wanted) (*scan, error) {
 	}
 
 	sc := &scan{Service: s, wanted: w, first: first, end: time.Now().Add(scanTime)}
-	for _, part := range []func(context.Context) error{sc.nearTimeOfID, sc.backwards, sc.preserved, sc.carried} {
+	sc.seen = map[event.Position]bool{}
+	sc.counts = map[string]int{}
+	sc.settled = map[string]progress{}
+
+	for _, part := range []func(context.Context) error{sc.nearTimesOfIDs, sc.backwards, sc.preserved, sc.carried} {
 		if sc.progress != scanning {
 			break
 		}
@@ -77,6 +86,14 @@ func (s *Service) scanFor(ctx context.Context, w wanted) (*scan, error) {
 // complete reports whether no other readable event matches.
 func (s *scan) complete() bool { return s.progress == foundAll || (s.progress == scanning && !s.lost) }
 
+// completeFor is complete for one of several ids.
+func (s *scan) completeFor(id string) bool {
+	if settled, ok := s.settled[id]; ok {
+		return settled == foundAll
+	}
+	return s.complete()
+}
+
 // timeIn returns the time in an id that has the form of those that a node makes: a UUID of version 7.
 func timeIn(text string) (time.Time, bool) {
 	id, err := uuid.Parse(text)
@@ -86,17 +103,29 @@ func timeIn(text string) (time.Time, bool) {
 	return time.Unix(id.Time().UnixTime()), true
 }
 
-// nearTimeOfID looks for an id that a node made, at the time that the id holds. It takes at most half of scanTime,
+// nearTimesOfIDs looks for the ids that a node made, at the times that they hold. It takes at most half of scanTime,
 // because a producer's id may look the same.
-func (s *scan) nearTimeOfID(ctx context.Context) error {
-	made, ok := timeIn(s.id)
-	if !ok {
+func (s *scan) nearTimesOfIDs(ctx context.Context) error {
+	for _, id := range slices.Sorted(maps.Keys(s.ids)) {
+		if err := s.nearTimeOf(ctx, id); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *scan) nearTimeOf(ctx context.Context, id string) error {
+	goesOn := func() bool {
+		return time.Until(s.end) > scanTime/2 && s.settled[id] == scanning && s.progress == scanning
+	}
+	made, ok := timeIn(id)
+	if !ok || !goesOn() {
 		return nil
 	}
 
 	applied, _ := s.machine.Applied()
 	index := s.indexAfter(ctx, made.Add(-madeAfterStamp).UnixNano())
-	for ; time.Until(s.end) > scanTime/2 && s.progress == scanning; index++ {
+	for ; goesOn(); index++ {
 		if s.channelIndex != 0 {
 			index = s.machine.EntryFrom(s.channelIndex, index)
 		}
@@ -235,13 +264,17 @@ func (s *scan) examine(ctx context.Context, e *logread.Entry) error {
 }
 
 func (s *scan) examineEvent(ctx context.Context, it logread.Item, channelIndex uint64) error {
-	if (it.Request.Envelope(it.I).IDHash != s.hash && !s.webhookID) || !it.Request.Accepted(it.I) {
+	if (!s.hashes[it.Request.Envelope(it.I).IDHash] && !s.webhookID) || !it.Request.Accepted(it.I) {
 		return nil
 	}
 
 	ev, err := it.Request.Event(it.I)
-	if err != nil || !s.matches(&ev) {
+	if err != nil {
 		return err
+	}
+	id := strings.Clone(s.matchingID(&ev)) // The scan keeps the id, but not the request that it is a part of.
+	if id == "" || s.settled[id] != scanning {
+		return nil
 	}
 	if retained, err := s.reader.Retains(ctx, it); !retained {
 		return err
@@ -249,7 +282,7 @@ func (s *scan) examineEvent(ctx context.Context, it logread.Item, channelIndex u
 
 	channel, exists := s.machine.ChannelByIndex(channelIndex)
 	position := it.Position()
-	if !exists || slices.ContainsFunc(s.events, func(f found) bool { return f.pos == position }) {
+	if !exists || s.seen[position] {
 		return nil
 	}
 
@@ -262,7 +295,7 @@ func (s *scan) examineEvent(ctx context.Context, it logread.Item, channelIndex u
 		return err
 	}
 
-	s.events = append(s.events, found{
+	s.add(id, found{
 		channel:  channel,
 		pos:      position,
 		seq:      seq,
@@ -270,15 +303,29 @@ func (s *scan) examineEvent(ctx context.Context, it logread.Item, channelIndex u
 		event:    ev,
 		readable: true,
 	})
-
-	_, unique := timeIn(ev.ID)
-	switch {
-	case unique && ev.ServerID:
-		s.progress = foundAll
-	case len(s.events) == maxExplained:
-		s.progress = foundEnough
-	}
 	return nil
+}
+
+// add notes an event with a wanted id, and ends the scan once no id is left to look for.
+func (s *scan) add(id string, f found) {
+	if s.id == "" {
+		f = f.withoutData()
+	}
+	s.events = append(s.events, f)
+	s.seen[f.pos] = true
+	s.counts[id]++
+
+	_, unique := timeIn(f.event.ID)
+	switch {
+	case unique && f.event.ServerID:
+		s.settled[id] = foundAll
+	case s.counts[id] == maxExplained:
+		s.settled[id] = foundEnough
+	}
+
+	if len(s.settled) == len(s.ids) {
+		s.progress = s.settled[id]
+	}
 }
 
 // carried scans the carried events, whose positions are before the start of the log. They are in the order of time only

@@ -20,10 +20,14 @@ var (
 
 // wanted describes the events that a search looks for.
 type wanted struct {
-	id, source   string
-	hash         uint64 // of id
+	ids          map[string]bool
+	hashes       map[uint64]bool // of ids
+	source       string
 	channelIndex uint64 // 0 for any
 	until        int64  // the stamp at which a scan begins
+
+	// id is set in a search for one id, which may also be one that Penstock has assigned.
+	id string
 	// webhookID means that id may be an event's webhook-id. No index has those, so a scan must decode every event.
 	webhookID bool
 	// batch means that id may be the webhook-id of a batch.
@@ -36,7 +40,8 @@ func wantedOf(q Query) wanted {
 		source:       q.Source,
 		channelIndex: q.ChannelIndex,
 		until:        cmp.Or(q.Until, math.MaxInt64),
-		hash:         event.IDHashOf(q.ID),
+		ids:          map[string]bool{q.ID: true},
+		hashes:       hashesOf(q.ID),
 		webhookID:    eventWebhookID.MatchString(q.ID),
 		batch:        batchWebhookID.MatchString(q.ID),
 	}
@@ -44,8 +49,25 @@ func wantedOf(q Query) wanted {
 
 func (w wanted) inChannel(index uint64) bool { return w.channelIndex == 0 || w.channelIndex == index }
 
-func (w wanted) matches(e *event.Event) bool {
-	return (w.source == "" || e.Source == w.source) && (e.ID == w.id || (w.webhookID && e.WebhookID() == w.id))
+// matchingID returns the wanted id that an event has, or "".
+func (w wanted) matchingID(e *event.Event) string {
+	switch {
+	case w.source != "" && e.Source != w.source:
+		return ""
+	case w.ids[e.ID]:
+		return e.ID
+	case w.webhookID && e.WebhookID() == w.id:
+		return w.id
+	}
+	return ""
+}
+
+func hashesOf(ids ...string) map[uint64]bool {
+	hashes := make(map[uint64]bool, len(ids))
+	for _, id := range ids {
+		hashes[event.IDHashOf(id)] = true
+	}
+	return hashes
 }
 
 // examineOutcomes looks for a batch with the id, and takes its first events. The id is a hash, so it tries the batch of

@@ -222,6 +222,13 @@ operations:
       query source: {description: Only the event of this source.}
       query channel: {description: Only events of this channel. The search then reaches further back.}
       query until: {description: "Search back from this time, or from this duration ago. Use searched_back_to of a 404 to look further."}
+  POST /v1/lookup:
+    id: lookUp
+    tag: events
+    summary: Find many events or dead letters by their ids
+    request:
+      application/json:
+        example: {channel: orders, event_ids: [order-17, order-18]}
 
   GET /v1/channels:
     id: listChannels
