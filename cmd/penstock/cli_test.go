@@ -64,7 +64,7 @@ func newFake(t *testing.T, responses map[string]string) *fake {
 func (f *fake) changes() (all []string) {
 	for _, r := range f.requests {
 		isDryRun := strings.Contains(r, "dry_run=1") || strings.Contains(r, `"dry_run":true`)
-		isRead := strings.HasPrefix(r, "GET ") || strings.HasPrefix(r, "POST /v1/channels/compare")
+		isRead := strings.HasPrefix(r, "GET ") || strings.HasPrefix(r, "POST /v1/channels/compare") || strings.HasPrefix(r, "POST /v1/lookup")
 		if !isDryRun && !isRead {
 			all = append(all, r)
 		}

@@ -41,7 +41,7 @@ func (a *app) discardEvents(ctx context.Context, f eventFinder, events []eventRe
 
 // find returns the id by which an event is discarded. It fails if that needs a pause, so that nothing is left half done.
 func (d eventDiscard) find(ctx context.Context, ref eventRef) (string, error) {
-	if ref.kind == assignedID && letterIDForm.MatchString(ref.id) {
+	if ref.isLetterID() {
 		return d.letterID(ctx, ref)
 	}
 

@@ -40,6 +40,13 @@ func (r eventRef) matches(e apitype.ExplainedEvent) bool {
 	return true
 }
 
+// among returns the events that the reference means.
+func (r eventRef) among(events []apitype.ExplainedEvent) []apitype.ExplainedEvent {
+	return slices.DeleteFunc(slices.Clone(events), func(e apitype.ExplainedEvent) bool { return !r.matches(e) })
+}
+
+func (r eventRef) isLetterID() bool { return r.kind == assignedID && letterIDForm.MatchString(r.id) }
+
 func (r eventRef) notFound() error {
 	switch r.kind {
 	case producerID:
@@ -94,7 +101,9 @@ func (a *app) withEvents(cmd *cobra.Command, list []string, hasSelectors bool, d
 		return err
 	}
 
-	err = a.withClient(func(c *client.Client) error { return do(eventFinder{a, c, t}, events) })
+	err = a.withClient(func(c *client.Client) error {
+		return do(eventFinder{app: a, client: c, within: t, many: newLookup(events)}, events)
+	})
 	if isProblem(err, apitype.KindNoSuchChannel) {
 		return fmt.Errorf("%w; to name an event, pass CHANNEL EVENT, or --id with an ID from a list", err)
 	}

@@ -128,7 +128,7 @@ func (a *app) explainCommand() *cobra.Command {
 		Use:   "explain [CHANNEL[/EMITTER]] EVENT",
 		Short: "Show what happened to an event, and what happens next",
 		Long: `Show an event's state and attempts at each emitter. EVENT is the id that its producer gave it, its webhook-id, its SQS
-message id or its position. If you name the channel, the search reaches further back.`,
+message id or its position. If you name the channel, the search for an old event is faster.`,
 		Args: args(cobra.RangeArgs(1, 2)),
 		RunE: func(cmd *cobra.Command, list []string) error {
 			last := len(list) - 1
@@ -151,7 +151,7 @@ func (a *app) explain(ctx context.Context, c *client.Client, t target, id string
 	}
 
 	o.Channel = t.channel
-	x, err := c.Explain(ctx, id, o)
+	x, err := a.explainAnyAge(ctx, c, id, o)
 	if p, ok := client.AsProblem(err); ok && p.Kind() == apitype.KindNotFound {
 		return fmt.Errorf("%w\nTo look for it in the events' data, run: penstock search --word %s", err, humanize.Shell(id))
 	}

@@ -66,7 +66,7 @@ func (a *app) startOfTail(ctx context.Context, channel, from string) (start apit
 	}
 
 	err = a.withClient(func(c *client.Client) (err error) {
-		start, err = eventFinder{a, c, target{channel: channel}}.position(ctx, eventRef{id: from, kind: anyID})
+		start, err = eventFinder{app: a, client: c, within: target{channel: channel}}.position(ctx, eventRef{id: from, kind: anyID})
 		return err
 	})
 	return start, err

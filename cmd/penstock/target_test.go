@@ -74,7 +74,8 @@ func TestCommandsTakeTheProducersID(t *testing.T) {
 		})
 		_, _, errs := cli(t, f, "", strings.Fields(c.command)...)
 
-		_, posted, changed := strings.Cut(strings.Join(f.requests, "\n"), "POST")
+		withoutLookups := strings.ReplaceAll(strings.Join(f.requests, "\n"), "POST /v1/lookup", "")
+		_, posted, changed := strings.Cut(withoutLookups, "POST")
 		require.Equal(t, c.posts != "", changed, "%s: %s", c.command, errs)
 		require.Contains(t, posted, c.posts, c.command)
 		require.Regexp(t, c.says, errs, c.command)
