@@ -94,3 +94,21 @@ func TestALookupFindsARecordThatAnEditHasMoved(t *testing.T) {
 		require.Equal(t, exists, got.ID == record(n).ID)
 	}
 }
+
+func TestResponsesOfLineAgreesWithParseLine(t *testing.T) {
+	tricky := record(1)
+	tricky.Reason = `,"attempts":[,"event":{`
+	tricky.Event.Data = []byte(`{"a":1,"attempts":[{"response":"in the data"}],"event":{}}`)
+	withoutAttempts := tricky
+	withoutAttempts.Attempts = nil
+
+	for _, r := range []Record{record(1), tricky, withoutAttempts} {
+		emitter, responses, err := ResponsesOfLine([]byte(lineOf(t, r)))
+		require.NoError(t, err)
+		require.Equal(t, r.EmitterRef, emitter)
+		require.Len(t, responses, len(r.Attempts))
+		for i, attempt := range r.Attempts {
+			require.True(t, attempt.Body.Equal(responses[i]))
+		}
+	}
+}

@@ -1,6 +1,8 @@
 package dlq
 
 import (
+	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -212,10 +214,7 @@ func (l *line) record() (Record, error) {
 			Class:  class,
 			Status: t.Status,
 			Reason: t.Error,
-			Body:   untrusted.Stored(t.ResponseBase64),
-		}
-		if t.Response != "" {
-			a.Body = untrusted.Stored([]byte(t.Response))
+			Body:   t.response(),
 		}
 		r.Attempts = append(r.Attempts, a)
 	}
@@ -273,4 +272,33 @@ func value(t *time.Time) time.Time {
 		return time.Time{}
 	}
 	return *t
+}
+
+func (t *lineTry) response() untrusted.Text {
+	if t.Response != "" {
+		return untrusted.Stored([]byte(t.Response))
+	}
+	return untrusted.Stored(t.ResponseBase64)
+}
+
+// ResponsesOfLine returns the emitter of a record and the destination's responses to its attempts. It parses only the list of
+// attempts, which is many times faster than ParseLine. The line must be one that a volume has returned.
+func ResponsesOfLine(line []byte) (delivery.EmitterRef, []untrusted.Text, error) {
+	// Neither key can occur inside a string, where its quotes would be escaped.
+	head, _, _ := bytes.Cut(line, []byte(`,"event":{`))
+	_, list, hasAttempts := bytes.Cut(head, []byte(`,"attempts":`))
+	if !hasAttempts || !bytes.Contains(list, []byte(`"response`)) {
+		return emitterOf(head), nil, nil
+	}
+
+	var attempts []lineTry
+	if err := json.Unmarshal(list, &attempts); err != nil {
+		return delivery.EmitterRef{}, nil, fmt.Errorf("dead letter: attempts: %w", err)
+	}
+
+	responses := make([]untrusted.Text, len(attempts))
+	for i := range attempts {
+		responses[i] = attempts[i].response()
+	}
+	return emitterOf(head), responses, nil
 }

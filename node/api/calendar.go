@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"time"
 
 	"penstock/client/apitype"
 	"penstock/dlq"
 	"penstock/fsm/command"
 	"penstock/internal/calendar"
+	"penstock/internal/untrusted"
 	"penstock/node/dispatch/deadletter"
 )
 
@@ -70,37 +72,42 @@ type recordWriter struct {
 }
 
 func (w recordWriter) Write(lines []byte) (int, error) {
-	var converted []byte
 	for line := range bytes.Lines(lines) {
-		// Parsing costs far more than copying, and only a response can quote a path.
-		if w.calendar.Revision == 0 && !bytes.Contains(line, []byte(`"response`)) {
-			converted = append(converted, line...)
-			continue
-		}
-
-		record, err := dlq.ParseLine(line)
+		converted, err := w.convert(line)
 		if err != nil {
-			return 0, fmt.Errorf("parse a record: %w", err)
+			return 0, err
 		}
-
-		changed := w.calendar.Revision != 0
-		for i, attempt := range record.Attempts {
-			record.Attempts[i].Body = w.paths.Hide(record.EmitterRef, attempt.Body)
-			changed = changed || !record.Attempts[i].Body.Equal(attempt.Body)
+		if _, err := w.to.Write(converted); err != nil {
+			return 0, err
 		}
-		if !changed {
-			converted = append(converted, line...)
-			continue
-		}
-
-		record.ConvertTimes(w.calendar.Convert)
-		if converted, err = record.AppendLine(converted); err != nil {
-			return 0, fmt.Errorf("encode record %s: %w", record.ID, err)
-		}
-	}
-
-	if _, err := w.to.Write(converted); err != nil {
-		return 0, err
 	}
 	return len(lines), nil
+}
+
+// convert returns the line itself if it needs no change, because parsing costs far more than copying.
+func (w recordWriter) convert(line []byte) ([]byte, error) {
+	emitter, responses, err := dlq.ResponsesOfLine(line)
+	if err != nil {
+		return nil, fmt.Errorf("parse a record: %w", err)
+	}
+
+	quotesPath := slices.ContainsFunc(responses, func(r untrusted.Text) bool { return !w.paths.Hide(emitter, r).Equal(r) })
+	if w.calendar.Revision == 0 && !quotesPath {
+		return line, nil
+	}
+
+	record, err := dlq.ParseLine(line)
+	if err != nil {
+		return nil, fmt.Errorf("parse a record: %w", err)
+	}
+	for i, attempt := range record.Attempts {
+		record.Attempts[i].Body = w.paths.Hide(record.EmitterRef, attempt.Body)
+	}
+	record.ConvertTimes(w.calendar.Convert)
+
+	converted, err := record.AppendLine(nil)
+	if err != nil {
+		return nil, fmt.Errorf("encode record %s: %w", record.ID, err)
+	}
+	return converted, nil
 }

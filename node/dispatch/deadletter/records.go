@@ -70,7 +70,11 @@ func (s *Service) exportEvents(ctx context.Context, w io.Writer, owner, channel 
 		}
 
 		n += len(got.IDs)
-		ids = slices.DeleteFunc(ids, func(id string) bool { return slices.Contains(got.IDs, id) })
+		slices.Sort(got.IDs)
+		ids = slices.DeleteFunc(ids, func(id string) bool {
+			_, written := slices.BinarySearch(got.IDs, id)
+			return written
+		})
 		if len(got.Lines) < recordsBytes && !got.More {
 			break
 		}
