@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -25,7 +26,8 @@ func (a *app) dlqListCommand() *cobra.Command {
 		Args:        args(cobra.MaximumNArgs(1)),
 		Long: `List the selected events. For each emitter, the oldest comes first. A parked batch takes one line.
 Output to a file or a pipe is never truncated. --output csv adds the data of each line's event, and
-"dlq export --output csv" has a row for every event of a batch.`,
+"dlq export --output csv" has a row for every event of a batch.
+Rows are printed as they arrive, so a failure can leave a partial list.`,
 		RunE: func(cmd *cobra.Command, list []string) error {
 			if f.Limit < 0 {
 				return usageError{fmt.Errorf("--limit %d: must not be negative; 0 means no limit", f.Limit)}
@@ -45,43 +47,160 @@ Output to a file or a pipe is never truncated. --output csv adds the data of eac
 	return a.withStaleFlag(c)
 }
 
+// listLetters prints each page as it arrives, so its memory doesn't grow with the list.
 func (a *app) listLetters(ctx context.Context, c *client.Client, f client.DeadLetterFilter) error {
-	letters, truncated, err := firstLetters(ctx, c, f)
+	out := a.letterPrinter(ctx, c)
+	truncated, err := a.eachLetterPage(ctx, c, f, out.page)
 	if err != nil {
 		return err
 	}
-	out := map[string]any{"dead_letters": letters}
+	if err := out.end(truncated); err != nil {
+		return err
+	}
 
 	if truncated {
-		out["truncated"] = true
-		defer a.warn([]string{fmt.Sprintf("--limit %d truncated the list; `penstock dlq` counts all", f.Limit)})
+		a.warn([]string{fmt.Sprintf("--limit %d truncated the list; `penstock dlq` counts all", f.Limit)})
 	}
+	return nil
+}
 
-	if a.output == "csv" {
-		return a.printLettersCSV(ctx, c, letters)
-	}
-	return a.printPage(out, func(p *page) {
-		if !isTerminal(a.stdout) {
-			p.format = "wide"
+// eachLetterPage passes on the dead letters up to the filter's limit, in at least one page, and reports whether there are more.
+func (a *app) eachLetterPage(ctx context.Context, c *client.Client, f client.DeadLetterFilter, visit func([]apitype.DeadLetter) error) (truncated bool, err error) {
+	bar := a.progressBeside(a.stdout)
+	defer bar.end()
+
+	limit, listed, after := f.Limit, 0, ""
+	for {
+		// One more than the limit tells whether the list is complete.
+		if limit > 0 {
+			f.Limit = limit - listed + 1
 		}
-		table := wideOnly(a.output, func(w io.Writer) { letterTable(w, letters) }, "POSITION")
-		p.table(table, "OWNER", "CLASS", "ATTEMPTS", "STATUS")
-	})
+		page, err := retryWhileScanning(ctx, func() (apitype.DeadLetterPage, error) { return c.DeadLetterPage(ctx, f, after) })
+		if err != nil {
+			return false, err
+		}
+
+		letters := page.DeadLetters
+		truncated = limit > 0 && listed+len(letters) > limit
+		if truncated {
+			letters = letters[:limit-listed]
+		}
+		if err := visit(letters); err != nil {
+			return false, err
+		}
+		if truncated || page.Next == "" {
+			return truncated, nil
+		}
+
+		listed += len(letters)
+		after = page.Next
+		bar.show(0, 0, "listed "+humanize.Count(listed, "row"))
+	}
 }
 
-// firstLetters returns the dead letters up to the filter's limit, and reports whether there are more.
-func firstLetters(ctx context.Context, c *client.Client, f client.DeadLetterFilter) ([]apitype.DeadLetter, bool, error) {
-	limit := f.Limit
-	if limit > 0 {
-		f.Limit++
+// progressBeside returns the progress of a command that streams its rows to w. It is silent if they go to the terminal, where they
+// show the progress themselves and would be mixed up with its line.
+func (a *app) progressBeside(w io.Writer) *progress {
+	if isTerminal(w) {
+		return &progress{}
+	}
+	return a.progress()
+}
+
+// letterPrinter prints a list of dead letters in one of the output formats.
+type letterPrinter interface {
+	page([]apitype.DeadLetter) error
+	// end is called only if the list has not failed.
+	end(truncated bool) error
+}
+
+func (a *app) letterPrinter(ctx context.Context, c *client.Client) letterPrinter {
+	switch a.output {
+	case "json":
+		return &lettersAsJSON{w: a.stdout}
+	case "csv":
+		return &lettersAsCSV{ctx: ctx, fetch: eventFetcher{app: a, client: c}, out: newSheet(a.payloadOut(), letterColumns...)}
+	}
+	return &lettersAsTable{app: a}
+}
+
+// lettersAsJSON prints one object, laid out as app.print would. After a failure it stays open, so that no program takes a part of
+// the list for all of it.
+type lettersAsJSON struct {
+	w     io.Writer
+	begun bool
+}
+
+func (j *lettersAsJSON) page(letters []apitype.DeadLetter) error {
+	const indent = "    "
+
+	var text bytes.Buffer
+	encoder := json.NewEncoder(&text)
+	encoder.SetIndent(indent, "  ")
+	encoder.SetEscapeHTML(false)
+
+	for _, d := range letters {
+		before := ","
+		if !j.begun {
+			before = "{\n  \"dead_letters\": ["
+		}
+		j.begun = true
+
+		text.WriteString(before + "\n" + indent)
+		if err := encoder.Encode(d); err != nil {
+			return err
+		}
+		text.Truncate(text.Len() - len("\n"))
 	}
 
-	letters, err := retryWhileScanning(ctx, func() ([]apitype.DeadLetter, error) { return c.DeadLetters(ctx, f) })
-	if limit > 0 && len(letters) > limit {
-		return letters[:limit], true, err
-	}
-	return letters, false, err
+	_, err := text.WriteTo(j.w)
+	return err
 }
+
+func (j *lettersAsJSON) end(truncated bool) error {
+	text := "\n  ]"
+	if !j.begun {
+		text = "{\n  \"dead_letters\": []"
+	}
+	if truncated {
+		text += ",\n  \"truncated\": true"
+	}
+
+	_, err := io.WriteString(j.w, text+"\n}\n")
+	return err
+}
+
+// lettersAsTable aligns each page by itself. On a terminal, each has its own heading, because different columns may fit. A file or
+// a pipe gets one heading, and always the same columns.
+type lettersAsTable struct {
+	app   *app
+	begun bool
+}
+
+func (t *lettersAsTable) page(letters []apitype.DeadLetter) error {
+	if t.begun && len(letters) == 0 {
+		return nil
+	}
+
+	p := t.app.newPage()
+	onTerminal := isTerminal(t.app.stdout)
+	if !onTerminal {
+		p.format = "wide"
+	}
+	table := wideOnly(t.app.output, func(w io.Writer) { letterTable(w, letters) }, "POSITION")
+	p.table(table, "OWNER", "CLASS", "ATTEMPTS", "STATUS")
+
+	text := p.text.Bytes()
+	if t.begun && !onTerminal {
+		_, text, _ = bytes.Cut(text, []byte("\n"))
+	}
+	t.begun = true
+
+	_, err := unescaped(t.app.stdout).Write(text)
+	return err
+}
+
+func (*lettersAsTable) end(bool) error { return nil }
 
 func letterTable(w io.Writer, letters []apitype.DeadLetter) {
 	row(w, "ID", "EMITTER", "POSITION", "STATE", "CLASS", "STATUS", "ATTEMPTS", "AT", "OWNER", "EVENT", "TYPE", "REASON")
@@ -91,21 +210,29 @@ func letterTable(w io.Writer, letters []apitype.DeadLetter) {
 	}
 }
 
-func (a *app) printLettersCSV(ctx context.Context, c *client.Client, letters []apitype.DeadLetter) error {
-	fetch := eventFetcher{app: a, client: c}
-	defer fetch.warnOfMissing()
+// lettersAsCSV fetches the data of each row's event.
+type lettersAsCSV struct {
+	ctx   context.Context
+	fetch eventFetcher
+	out   sheet
+}
 
-	out := newSheet(a.payloadOut(), letterColumns...)
+func (s *lettersAsCSV) page(letters []apitype.DeadLetter) error {
 	for _, d := range letters {
-		e, err := fetch.at(ctx, d.Channel, d.Position)
+		e, err := s.fetch.at(s.ctx, d.Channel, d.Position)
 		if err == nil {
-			err = out.row(letterCells(d, e)...)
+			err = s.out.row(letterCells(d, e)...)
 		}
 		if err != nil {
-			return cmp.Or(out.flush(), err)
+			return cmp.Or(s.out.flush(), err)
 		}
 	}
-	return out.flush()
+	return s.out.flush()
+}
+
+func (s *lettersAsCSV) end(bool) error {
+	s.fetch.warnOfMissing()
+	return nil
 }
 
 var letterColumns = []string{

@@ -43,15 +43,10 @@ the nodes in --addr have, names what is missing, and fails. With --file, a faile
 			}
 
 			f.Channel, f.Emitter = t.channel, t.emitter
-			export := a.export
-			if a.output == "csv" {
-				export = a.exportCSV
-			}
-
 			if file == "" {
-				return export(cmd.Context(), f, a.payloadOut())
+				return a.exportTo(cmd.Context(), f, a.payloadOut())
 			}
-			return writeNewFile(file, func(w io.Writer) error { return export(cmd.Context(), f, w) })
+			return writeNewFile(file, func(w io.Writer) error { return a.exportTo(cmd.Context(), f, w) })
 		},
 	}
 
@@ -61,16 +56,30 @@ the nodes in --addr have, names what is missing, and fails. With --file, a faile
 	return c
 }
 
+// exportTo writes the records in the format of --output, and shows how many it has written.
+func (a *app) exportTo(ctx context.Context, f client.DeadLetterFilter, w io.Writer) error {
+	bar := a.progressBeside(w)
+	defer bar.end()
+
+	if a.output != "csv" {
+		return a.export(ctx, f, w, bar)
+	}
+
+	out := newSheet(w, letterColumns...)
+	err := a.export(ctx, f, recordSheet{out}, bar)
+	return cmp.Or(err, out.flush())
+}
+
 // export writes the records of the whole cluster. If that fails, it writes those that it can reach, and returns an error
 // unless they turn out to be all.
-func (a *app) export(ctx context.Context, f client.DeadLetterFilter, w io.Writer) error {
+func (a *app) export(ctx context.Context, f client.DeadLetterFilter, w io.Writer, bar *progress) error {
 	c, err := a.connect()
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 
-	out := &dedupWriter{w: w, seen: map[string]bool{}}
+	out := &dedupWriter{w: w, bar: bar, seen: map[string]bool{}}
 	_, err = retryWhileScanning(ctx, func() (struct{}, error) { return struct{}{}, c.Export(ctx, f, out) })
 	if err == nil {
 		return nil
@@ -84,7 +93,7 @@ func (a *app) export(ctx context.Context, f client.DeadLetterFilter, w io.Writer
 	}
 
 	// Nor can it help without a majority, which this list needs too.
-	open, _, listErr := firstLetters(ctx, c, f)
+	open, listErr := retryWhileScanning(ctx, func() ([]apitype.DeadLetter, error) { return c.DeadLetters(ctx, f) })
 	if listErr != nil {
 		return fmt.Errorf("%w; could not list what is missing: %w", err, listErr)
 	}
@@ -94,12 +103,6 @@ func (a *app) export(ctx context.Context, f client.DeadLetterFilter, w io.Writer
 
 	// Just after an emitter has moved, its former owner still has the records.
 	return nil
-}
-
-func (a *app) exportCSV(ctx context.Context, f client.DeadLetterFilter, w io.Writer) error {
-	out := newSheet(w, letterColumns...)
-	err := a.export(ctx, f, recordSheet{out})
-	return cmp.Or(err, out.flush())
 }
 
 // recordSheet turns dead-letter records into rows. Each Write must be one whole line, as a dedupWriter makes it.
@@ -170,6 +173,7 @@ func (a *app) exportFromNode(ctx context.Context, address string, f client.DeadL
 // export has failed halfway, and just after an emitter has moved, when its records are on two nodes.
 type dedupWriter struct {
 	w    io.Writer
+	bar  *progress
 	seen map[string]bool
 	line []byte
 
@@ -183,27 +187,41 @@ func (d *dedupWriter) Write(p []byte) (int, error) {
 		end := bytes.IndexByte(p, '\n')
 		if end < 0 {
 			d.line = append(d.line, p...)
+			d.bar.show(0, 0, "exported "+humanize.Count(len(d.seen), "event"))
 			return n, nil
 		}
 		d.line = append(d.line, p[:end+1]...)
 		p = p[end+1:]
 
-		var head struct {
-			ID string `json:"id"`
-		}
-		if err := json.Unmarshal(d.line, &head); err != nil {
-			return 0, fmt.Errorf("invalid dead-letter record: %w", err)
+		id, err := recordID(d.line)
+		if err != nil {
+			return 0, err
 		}
 
-		if !d.seen[head.ID] {
+		if !d.seen[id] {
 			if _, err := d.w.Write(d.line); err != nil {
 				d.writeErr = err
 				return 0, err
 			}
-			d.seen[head.ID] = true
+			d.seen[id] = true
 		}
 		d.line = d.line[:0]
 	}
+}
+
+// recordID returns the id of an exported record. Only one that this version can't verify by its checksum is parsed.
+func recordID(line []byte) (string, error) {
+	if id, intact := dlq.IDOfLine(line); intact {
+		return id, nil
+	}
+
+	var head struct {
+		ID string `json:"id"`
+	}
+	if err := json.Unmarshal(line, &head); err != nil {
+		return "", fmt.Errorf("invalid dead-letter record: %w", err)
+	}
+	return head.ID, nil
 }
 
 // checkNewFile fails if the file exists.
