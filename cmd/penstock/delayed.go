@@ -56,56 +56,69 @@ func (a *app) delayedListCommand() *cobra.Command {
 	return c
 }
 
+// printDelayed prints each page as it arrives.
 func (a *app) printDelayed(ctx context.Context, c *client.Client, channel string, filter client.DelayedFilter) error {
 	// Request one event more than the limit, to find out whether the list is truncated.
 	limit := filter.Limit
 	if limit > 0 {
 		filter.Limit++
 	}
-	events, err := c.Delayed(ctx, channel, filter)
-	if err != nil {
-		return err
+
+	bar := a.progressBeside(a.stdout)
+	defer bar.end()
+
+	out := a.delayedPrinter(ctx, c)
+	listed, truncated := 0, false
+	for events, err := range c.DelayedPages(ctx, channel, filter) {
+		if err != nil {
+			return err
+		}
+
+		truncated = limit > 0 && listed+len(events) > limit
+		if truncated {
+			events = events[:limit-listed]
+		}
+		if err := out.page(events); err != nil {
+			return err
+		}
+
+		listed += len(events)
+		bar.show(0, 0, "listed "+humanize.Count(listed, "event"))
 	}
 
-	truncated := limit > 0 && len(events) > limit
+	bar.end()
 	if truncated {
-		events = events[:limit]
 		defer a.warn([]string{fmt.Sprintf("these are the next %d; use --limit to see more", limit)})
 	}
-
-	if a.output == "csv" {
-		return a.printDelayedCSV(ctx, c, events)
-	}
-	return a.printPage(map[string]any{"events": events, "truncated": truncated}, func(p *page) {
-		if !isTerminal(a.stdout) {
-			p.format = "wide"
-		}
-		table := func(w io.Writer) {
-			row(w, "ID", "EMITTER", "DUE", "EVENT", "TYPE", "POSITION")
-			for _, d := range events {
-				row(w, d.ID, d.Channel+"/"+d.Emitter, d.DueAt.UTC().Format(time.RFC3339), d.EventID, d.EventType, d.Position)
-			}
-		}
-		p.table(wideOnly(a.output, table, "POSITION"), "TYPE")
-	})
+	return out.end(truncated)
 }
 
-func (a *app) printDelayedCSV(ctx context.Context, c *client.Client, events []apitype.DelayedEvent) error {
-	fetch := eventFetcher{app: a, client: c}
-	defer fetch.warnOfMissing()
+var delayedColumns = []string{
+	"id", "channel", "emitter", "position", "accepted_at", "due_at", "event_id", "event_source", "event_type", "data", "data_base64",
+}
 
-	out := newSheet(a.payloadOut(), "id", "channel", "emitter", "position", "accepted_at", "due_at",
-		"event_id", "event_source", "event_type", "data", "data_base64")
-	for _, d := range events {
-		e, err := fetch.at(ctx, d.Channel, d.Position)
-		if err == nil {
-			err = out.row(withData(e, d.ID, d.Channel, d.Emitter, d.Position, d.AcceptedAt, d.DueAt, d.EventID, d.EventSource, d.EventType)...)
-		}
-		if err != nil {
-			return cmp.Or(out.flush(), err)
-		}
+func (a *app) delayedPrinter(ctx context.Context, c *client.Client) listPrinter[apitype.DelayedEvent] {
+	switch a.output {
+	case "json":
+		return &listAsJSON[apitype.DelayedEvent]{w: a.stdout, name: "events", alwaysTruncated: true}
+	case "csv":
+		fetch := &eventFetcher{app: a, client: c}
+		return newListAsCSV(fetch, delayedColumns, func(d apitype.DelayedEvent) ([]any, error) {
+			e, err := fetch.at(ctx, d.Channel, d.Position)
+			if err != nil {
+				return nil, err
+			}
+			return withData(e, d.ID, d.Channel, d.Emitter, d.Position, d.AcceptedAt, d.DueAt, d.EventID, d.EventSource, d.EventType), nil
+		})
 	}
-	return out.flush()
+	return &listAsTable[apitype.DelayedEvent]{app: a, fill: delayedTable, spare: []string{"TYPE"}}
+}
+
+func delayedTable(w io.Writer, events []apitype.DelayedEvent) {
+	row(w, "ID", "EMITTER", "DUE", "EVENT", "TYPE", "POSITION")
+	for _, d := range events {
+		row(w, d.ID, d.Channel+"/"+d.Emitter, d.DueAt.UTC().Format(time.RFC3339), d.EventID, d.EventType, d.Position)
+	}
 }
 
 func (a *app) delayedSendCommand() *cobra.Command {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -98,109 +97,22 @@ func (a *app) eachLetterPage(ctx context.Context, c *client.Client, f client.Dea
 	}
 }
 
-// progressBeside returns the progress of a command that streams its rows to w. It is silent if they go to the terminal, where they
-// show the progress themselves and would be mixed up with its line.
-func (a *app) progressBeside(w io.Writer) *progress {
-	if isTerminal(w) {
-		return &progress{}
-	}
-	return a.progress()
-}
-
-// letterPrinter prints a list of dead letters in one of the output formats.
-type letterPrinter interface {
-	page([]apitype.DeadLetter) error
-	// end is called only if the list has not failed.
-	end(truncated bool) error
-}
-
-func (a *app) letterPrinter(ctx context.Context, c *client.Client) letterPrinter {
+func (a *app) letterPrinter(ctx context.Context, c *client.Client) listPrinter[apitype.DeadLetter] {
 	switch a.output {
 	case "json":
-		return &lettersAsJSON{w: a.stdout}
+		return &listAsJSON[apitype.DeadLetter]{w: a.stdout, name: "dead_letters"}
 	case "csv":
-		return &lettersAsCSV{ctx: ctx, fetch: eventFetcher{app: a, client: c}, out: newSheet(a.payloadOut(), letterColumns...)}
+		fetch := &eventFetcher{app: a, client: c}
+		return newListAsCSV(fetch, letterColumns, func(d apitype.DeadLetter) ([]any, error) {
+			e, err := fetch.at(ctx, d.Channel, d.Position)
+			if err != nil {
+				return nil, err
+			}
+			return letterCells(d, e), nil
+		})
 	}
-	return &lettersAsTable{app: a}
+	return &listAsTable[apitype.DeadLetter]{app: a, fill: letterTable, spare: []string{"OWNER", "CLASS", "ATTEMPTS", "STATUS"}}
 }
-
-// lettersAsJSON prints one object, laid out as app.print would. After a failure it stays open, so that no program takes a part of
-// the list for all of it.
-type lettersAsJSON struct {
-	w     io.Writer
-	begun bool
-}
-
-func (j *lettersAsJSON) page(letters []apitype.DeadLetter) error {
-	const indent = "    "
-
-	var text bytes.Buffer
-	encoder := json.NewEncoder(&text)
-	encoder.SetIndent(indent, "  ")
-	encoder.SetEscapeHTML(false)
-
-	for _, d := range letters {
-		before := ","
-		if !j.begun {
-			before = "{\n  \"dead_letters\": ["
-		}
-		j.begun = true
-
-		text.WriteString(before + "\n" + indent)
-		if err := encoder.Encode(d); err != nil {
-			return err
-		}
-		text.Truncate(text.Len() - len("\n"))
-	}
-
-	_, err := text.WriteTo(j.w)
-	return err
-}
-
-func (j *lettersAsJSON) end(truncated bool) error {
-	text := "\n  ]"
-	if !j.begun {
-		text = "{\n  \"dead_letters\": []"
-	}
-	if truncated {
-		text += ",\n  \"truncated\": true"
-	}
-
-	_, err := io.WriteString(j.w, text+"\n}\n")
-	return err
-}
-
-// lettersAsTable aligns each page by itself. On a terminal, each has its own heading, because different columns may fit. A file or
-// a pipe gets one heading, and always the same columns.
-type lettersAsTable struct {
-	app   *app
-	begun bool
-}
-
-func (t *lettersAsTable) page(letters []apitype.DeadLetter) error {
-	if t.begun && len(letters) == 0 {
-		return nil
-	}
-
-	p := t.app.newPage()
-	onTerminal := isTerminal(t.app.stdout)
-	if !onTerminal {
-		p.format = "wide"
-	}
-	table := wideOnly(t.app.output, func(w io.Writer) { letterTable(w, letters) }, "POSITION")
-	p.table(table, "OWNER", "CLASS", "ATTEMPTS", "STATUS")
-
-	text := p.text.Bytes()
-	if t.begun && !onTerminal {
-		_, text, _ = bytes.Cut(text, []byte("\n"))
-	}
-	t.begun = true
-
-	_, err := unescaped(t.app.stdout).Write(text)
-	return err
-}
-
-func (*lettersAsTable) end(bool) error { return nil }
 
 func letterTable(w io.Writer, letters []apitype.DeadLetter) {
 	row(w, "ID", "EMITTER", "POSITION", "STATE", "CLASS", "STATUS", "ATTEMPTS", "AT", "OWNER", "EVENT", "TYPE", "REASON")
@@ -208,31 +120,6 @@ func letterTable(w io.Writer, letters []apitype.DeadLetter) {
 		row(w, d.ID, d.Channel+"/"+d.Emitter, d.Position, letterState(d), d.Class, statusText(d.Status), d.Attempts+d.Redeliveries, toSeconds(d.DeadLetteredAt), d.Owner,
 			d.EventID, d.EventType, d.Reason)
 	}
-}
-
-// lettersAsCSV fetches the data of each row's event.
-type lettersAsCSV struct {
-	ctx   context.Context
-	fetch eventFetcher
-	out   sheet
-}
-
-func (s *lettersAsCSV) page(letters []apitype.DeadLetter) error {
-	for _, d := range letters {
-		e, err := s.fetch.at(s.ctx, d.Channel, d.Position)
-		if err == nil {
-			err = s.out.row(letterCells(d, e)...)
-		}
-		if err != nil {
-			return cmp.Or(s.out.flush(), err)
-		}
-	}
-	return s.out.flush()
-}
-
-func (s *lettersAsCSV) end(bool) error {
-	s.fetch.warnOfMissing()
-	return nil
 }
 
 var letterColumns = []string{

@@ -88,3 +88,12 @@ func (r *countedReader) Read(b []byte) (int, error) {
 	r.progress.show(r.done, r.total, fmt.Sprintf("%s %s, %s/s", r.verb, humanize.Bytes(r.done), humanize.Bytes(uint64(r.progress.perSecond(r.done)))))
 	return n, err
 }
+
+// progressBeside returns the progress of a command that streams its rows to w. It is silent if they go to the terminal, where they
+// show the progress themselves and would be mixed up with its line.
+func (a *app) progressBeside(w io.Writer) *progress {
+	if isTerminal(w) {
+		return &progress{}
+	}
+	return a.progress()
+}

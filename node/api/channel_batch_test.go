@@ -17,7 +17,7 @@ func TestLargerBatchesAreSaidToLeaveTheBacklogAsItIs(t *testing.T) {
 			`"emitters":[{"name":"out","kind":"webhook","batch":{"events":%d},"webhook":{"url":"https://example.com"}}]}`, events)
 
 		var applied apitype.Applied
-		require.NoError(t, json.Unmarshal(s.call("PUT", "/v1/channels/book", spec, jsonType).body, &applied))
+		require.NoError(t, json.Unmarshal([]byte(s.call("PUT", "/v1/channels/book", spec, jsonType).body), &applied))
 		require.True(t, applied.Changed)
 		return fmt.Sprint(applied.Warnings)
 	}
