@@ -102,6 +102,7 @@ export class Producer {
   /**
    * Resolves as soon as the producer has capacity for the event, and never rejects. receipt has the outcome of send, and the
    * signal applies until then. Await each call before the next, because waiting calls don't count towards the buffer's limits.
+   * A loop of calls lets the event loop run every few milliseconds.
    */
   enqueue(event: Event, options?: WaitOptions): Promise<{ receipt: Promise<Receipt> }>;
   /**

@@ -11,8 +11,14 @@ from typing import Any, Self
 from ._base import BaseProducer
 from ._event import Event, Receipt
 from ._fork import ReceiptFuture
+from ._pacing import share_event_loop
 from ._queue import CANCELLED, Pending, report
 from ._sender import EXIT_TIMEOUT, deadline_after
+
+# Producer lets other threads run each time that its buffer has grown by this many events.
+_EVENTS_PER_SWITCH = 100
+# After a sleep of 0, gevent would run only the greenlets that are ready, and not those that wait for a timer or a socket.
+_SWITCH_SECONDS = 1e-6
 
 
 class Producer(BaseProducer):
@@ -78,6 +84,9 @@ class Producer(BaseProducer):
         try:
             if pending.admitted:
                 pending.admitted.result()
+            elif pending.place % _EVENTS_PER_SWITCH == _EVENTS_PER_SWITCH - 1:
+                # gevent never interrupts a greenlet, so a loop of calls would hold up all others until the buffer is full.
+                time.sleep(_SWITCH_SECONDS)
         except BaseException:  # Ctrl-C
             self._queue.fail(pending, CANCELLED)
             raise
@@ -139,7 +148,7 @@ class AsyncProducer(BaseProducer):
         """Returns as soon as the producer has capacity for the event. The future resolves as send would.
 
         timeout covers the whole send. Await each call before the next, because events that are still waiting for
-        capacity don't count towards max_events and max_bytes.
+        capacity don't count towards max_events and max_bytes. A loop of calls lets other tasks run every few milliseconds.
         """
         return self._outcome_of(await self._admit(event, timeout))
 
@@ -172,6 +181,11 @@ class AsyncProducer(BaseProducer):
         try:
             if pending.admitted:
                 await asyncio.wrap_future(pending.admitted)
+
+            # A loop of enqueue calls may never wait for capacity. Other tasks would starve, and receipts would pile up,
+            # because the event loop delivers them. The event is already queued, so that no later call can overtake it.
+            if not awaited:
+                await share_event_loop()
         except BaseException:
             self._queue.fail(pending, CANCELLED)
             raise

@@ -37,6 +37,7 @@ class Pending:
     future: ReceiptFuture
     text: bytes = b""
     admitted: Future[None] | None = None  # set if it had to wait for capacity; done when that wait is over
+    place: int = 0  # how many events were in the buffer when it was admitted
     started: bool = False  # the future can no longer be cancelled
     sending: bool = False  # the event is part of the request in flight
     unknown_since: float = math.inf  # the start of its first request with an unknown outcome
@@ -106,6 +107,7 @@ class Queue:
             self._first_deadline = min(self._first_deadline, event.deadline)
 
     def _append(self, event: Pending) -> None:
+        event.place = self._count
         self._events[event] = None
         self._count += 1
         self._bytes += len(event.text)

@@ -7,6 +7,7 @@ const { crypto, timers } = require("./builtins.js");
 const { Cancellation } = require("./cancel.js");
 const { Connection } = require("./connection.js");
 const { NotCommitted, encode, messageOf } = require("./event.js");
+const { Pacer } = require("./pacer.js");
 const { Pending, Queue } = require("./queue.js");
 const { Route, concernsOneNode } = require("./route.js");
 const { Unseen } = require("./unseen.js");
@@ -24,6 +25,7 @@ class Producer {
   #connection;
   #queue;
   #unseen = new Unseen();
+  #pacer = new Pacer();
   // The size limits of the next request, which shrink after failures as client/sender.go explains.
   #events = REQUEST_EVENTS;
   #bodyBytes = REQUEST_BYTES;
@@ -54,7 +56,10 @@ class Producer {
 
   /** @param {Event} event @param {WaitOptions} [options] */
   async send(event, options) {
-    return this.#submit(event, options).pending.receipt;
+    const { pending, queued } = this.#submit(event, options);
+
+    // Only the outcome of a queued event has to wait for the event loop anyway.
+    return queued ? pending.receipt : pending.receipt.finally(() => this.#pacer.shareEventLoop());
   }
 
   /** @param {Event} event @param {WaitOptions} [options] */
@@ -62,6 +67,7 @@ class Producer {
     const { pending, admitted } = this.#submit(event, options);
     const receipt = this.#unseen.watch(pending.receipt);
     await admitted;
+    await this.#pacer.shareEventLoop();
     return { receipt };
   }
 
@@ -78,8 +84,9 @@ class Producer {
       this.#queue.add(pending);
     } catch (error) {
       this.#queue.fail(pending, messageOf(error));
+      return { pending, admitted, queued: false };
     }
-    return { pending, admitted };
+    return { pending, admitted, queued: true };
   }
 
   /** @param {CancelTarget} target @param {WaitOptions} [options] */

@@ -102,3 +102,47 @@ test("a close that gives up also reports earlier failures", async () => {
   await p.enqueue({ type: "t", id: "held-given-up" });
   await assert.rejects(p.close({ signal: AbortSignal.timeout(50) }), /gave up 1 events.*2 events have failed/);
 });
+
+// Makes calls in loops, where each call takes a millisecond of a fake clock. Returns the most calls in one turn of the event loop.
+async function mostCallsInATurn(t, call, loops = 1) {
+  let [calls, inThisTurn, most] = [0, 0, 0];
+  const clock = t.mock.method(performance, "now", () => calls);
+  let turn = setImmediate(function next() {
+    inThisTurn = 0;
+    turn = setImmediate(next);
+  });
+
+  const loop = async () => {
+    while (++calls <= 600) {
+      most = Math.max(most, ++inThisTurn);
+      await call();
+    }
+  };
+  await Promise.all(Array.from({ length: loops }, loop));
+
+  clearImmediate(turn);
+  clock.mock.restore();
+  return most;
+}
+
+for (const [name, call] of Object.entries({
+  "enqueue of events that are committed": (p) => p.enqueue({ type: "t" }),
+  "enqueue of events that wait": (p) => p.enqueue({ type: "t", id: "held-import" }),
+  "enqueue of invalid events": (p) => p.enqueue({ type: "t", data: NaN }),
+  "enqueue with an aborted signal": (p) => p.enqueue({ type: "t" }, { signal: AbortSignal.abort() }),
+  "send with an aborted signal": (p) => assert.rejects(p.send({ type: "t" }, { signal: AbortSignal.abort() }), NotCommitted),
+})) {
+  test(`a loop of ${name} lets the event loop run`, async (t) => {
+    const p = producer();
+    const most = await mostCallsInATurn(t, () => call(p));
+    await p.close({ signal: AbortSignal.abort() }).catch(() => {});
+    assert.ok(most >= 5 && most < 10, `${most} calls in one turn`);
+  });
+}
+
+test("loops that enqueue share the time of a turn", async (t) => {
+  const p = producer();
+  const most = await mostCallsInATurn(t, () => p.enqueue({ type: "t" }), 20);
+  await p.close();
+  assert.ok(most < 50, `${most} calls in one turn`);
+});

@@ -3,6 +3,8 @@
 import asyncio
 import base64
 import collections
+import concurrent.futures
+import contextlib
 import faulthandler
 import hmac
 import math
@@ -130,6 +132,21 @@ class Traps(unittest.TestCase):
                 p.send(Event("t", id=f"closing-{n}"))
         self.assertEqual(3, resolve.call_count)
 
+    def test_a_loop_of_enqueue_lets_other_greenlets_run_before_the_buffer_is_full(self):
+        caller, sleep, sleepers = threading.current_thread(), time.sleep, []
+
+        def noted_sleep(seconds):  # gevent replaces time.sleep with a switch to other greenlets
+            if seconds > 0:  # only then does it poll timers and sockets
+                sleepers.append(threading.current_thread())
+            sleep(seconds)
+
+        p = producer()
+        with mock.patch("time.sleep", noted_sleep):
+            for n in range(1000):
+                p.enqueue(Event("t", id=f"held-greenlet-{n}"))
+        self.assertRaises(TimeoutError, p.close, 0)
+        self.assertEqual(10, sleepers.count(caller))
+
     def test_a_huge_integer_does_not_fail_its_batch(self):
         body, now = b'[{"id":"a","data":%b},{"id":"b","data":1}]' % (b"9" * 5000), str(int(time.time()))
         signature = base64.b64encode(hmac.digest(b"the secret of a test", f"b.{now}.".encode() + body, "sha256")).decode()
@@ -139,7 +156,75 @@ class Traps(unittest.TestCase):
         self.assertRaises(TypeError, verifier.verify, headers, body.decode())
 
 
+class Import:
+    """Enqueues events in a loop, where each call takes a millisecond of a fake clock, and counts the calls in each turn."""
+
+    def __init__(self):
+        self.calls = 0
+        self.calls_by_turn = collections.Counter()
+        self.turn = 0
+
+    async def run(self, enqueue, *, tasks=1, calls=600):
+        counter = asyncio.create_task(self.count_turns())
+        with mock.patch("penstock._pacing.monotonic", lambda: self.calls / 1000):
+            await asyncio.gather(*(self.repeat(enqueue, calls // tasks) for _ in range(tasks)))
+        counter.cancel()
+        return max(self.calls_by_turn.values())
+
+    async def repeat(self, enqueue, calls):
+        for _ in range(calls):
+            self.calls += 1
+            self.calls_by_turn[self.turn] += 1
+            await enqueue()
+
+    async def count_turns(self):
+        while True:
+            self.turn += 1
+            await asyncio.sleep(0)
+
+
 class AsyncTraps(unittest.IsolatedAsyncioTestCase):
+    async def test_a_loop_of_enqueue_lets_the_event_loop_run_whatever_becomes_of_the_events(self):
+        for name, event, timeout in (
+            ("committed", Event("t"), None),
+            ("waiting", Event("t", id="held-import"), None),
+            ("overdue", Event("t"), 0),
+            ("invalid", Event("t", ValueError()), None),
+        ):
+            with self.subTest(name):
+                p = AsyncProducer(os.environ["ADDRESS"], "c", "/s")
+
+                async def enqueue(p=p, event=event, timeout=timeout):
+                    (await p.enqueue(event, timeout)).add_done_callback(asyncio.Future.exception)
+
+                calls_in_a_turn = await Import().run(enqueue)
+                with contextlib.suppress(TimeoutError, RuntimeError):
+                    await p.close(0)
+                self.assertIn(calls_in_a_turn, range(5, 10))
+
+    async def test_tasks_that_enqueue_share_the_time_of_a_turn(self):
+        async with AsyncProducer(os.environ["ADDRESS"], "c", "/s") as p:
+            self.assertLess(await Import().run(lambda: p.enqueue(Event("t")), tasks=20), 30)
+
+    async def test_receipts_do_not_pile_up_while_the_cluster_keeps_up(self):
+        receipts, unresolved = [], []
+
+        async def enqueue():
+            receipts.append(await p.enqueue(Event("t")))
+            concurrent.futures.wait(p._queue.futures())  # without letting the event loop run
+            unresolved.append(sum(not receipt.done() for receipt in receipts))
+
+        async with AsyncProducer(os.environ["ADDRESS"], "c", "/s") as p:
+            await Import().run(enqueue, calls=100)
+        self.assertLess(max(unresolved), 20)
+
+    async def test_an_enqueue_that_lets_the_event_loop_run_keeps_its_place(self):
+        async with AsyncProducer(os.environ["ADDRESS"], "c", "/s") as p:
+            with mock.patch("penstock._pacing._TURN_SECONDS", 0):
+                *outcomes, last = await asyncio.gather(p.enqueue(Event("t")), p.enqueue(Event("t")), p.send(Event("t")))
+            positions = [float(receipt.position) for receipt in (*await asyncio.gather(*outcomes), last)]
+        self.assertEqual(sorted(positions), positions)
+
     async def test_calls_that_wait_hold_no_thread_and_leave_nothing_after_a_cancellation(self):
         p = AsyncProducer(os.environ["ADDRESS"], "c", "/s", max_events=5)
         await p.send(Event("t"))  # starts the producer's own threads
