@@ -117,9 +117,12 @@ func (s *sender) post(ctx context.Context, body []byte, events int) ([]apitype.S
 		method: http.MethodPost,
 		path:   path("channels", s.channel, "events"),
 		query:  url.Values{"detail": {"1"}},
-		header: http.Header{"Content-Type": {"application/cloudevents-batch+json"}},
-		body:   body,
-		write:  true,
+		header: http.Header{
+			"Content-Type":       {"application/cloudevents-batch+json"},
+			apitype.HeaderPrefer: {apitype.PreferMinimal},
+		},
+		body:  body,
+		write: true,
 	})
 	if errors.Is(err, ErrConflict) {
 		// Every event is a conflict. Report them as a 200 would, so that an event's error does not depend on the rest of
@@ -131,20 +134,38 @@ func (s *sender) post(ctx context.Context, body []byte, events int) ([]apitype.S
 	}
 	defer resp.Body.Close()
 
-	var response apitype.SendResult
-	text, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
-	if err == nil {
-		err = json.Unmarshal(text, &response)
-	}
-	if err == nil && len(response.Events) != events {
-		err = fmt.Errorf("it has %d results for %d events", len(response.Events), events)
-	}
+	results, err := readResults(resp.Body, events)
 	if err != nil {
 		return nil, &UnknownError{Err: fmt.Errorf("read response: %w", err)}
 	}
 
 	s.route.succeeded(resp.Header.Get(apitype.HeaderNode), resp.Header.Get(apitype.HeaderLeader))
-	return response.Events, nil
+	return results, nil
+}
+
+// readResults returns a result for each event, from either the full or the short form of a response.
+func readResults(body io.Reader, events int) ([]apitype.SentEvent, error) {
+	text, err := io.ReadAll(io.LimitReader(body, maxResponse))
+	if err != nil {
+		return nil, err
+	}
+	var response apitype.SendResult
+	if err := json.Unmarshal(text, &response); err != nil {
+		return nil, err
+	}
+
+	if len(response.Events) == events {
+		return response.Events, nil
+	}
+	if response.First.IsZero() || response.Accepted != events {
+		return nil, fmt.Errorf("it has %d results for %d events", len(response.Events), events)
+	}
+
+	results := make([]apitype.SentEvent, events)
+	for i := range results {
+		results[i].Position = apitype.Position{Index: response.First.Index, Ordinal: response.First.Ordinal + uint32(i)}
+	}
+	return results, nil
 }
 
 // commit completes the futures of a committed batch, and doubles the batch size up to requestEvents.

@@ -69,6 +69,11 @@ func ReadHTTP(h http.Header, body io.Reader, lim Limits, def Defaults) (Upload, 
 	return u, err
 }
 
+// HasCloudEvents reports whether the body consists of CloudEvents, which bring their own ids and sources.
+func (u *Upload) HasCloudEvents() bool {
+	return u.mode == modeBinary || u.mode == modeStructured || u.mode == modeBatch
+}
+
 func (u *Upload) isOneEvent(def Defaults) bool {
 	return u.mode == modeBinary || u.mode == modeStructured || (u.mode == modeJSON && def.Split == "")
 }

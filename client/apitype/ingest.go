@@ -12,6 +12,13 @@ const (
 	HeaderLeader = "Penstock-Leader"
 )
 
+// A request with ?detail=1 can set the header HeaderPrefer to PreferMinimal, which allows a response with SendResult.First.
+// Nodes of 0.3.0 ignore the header.
+const (
+	HeaderPrefer  = "Prefer"
+	PreferMinimal = "return=minimal"
+)
+
 // SendResult is the response to a committed ingest request. Each of its events is stored now or was before.
 type SendResult struct {
 	Index      uint64 `json:"index"` // of the log entry
@@ -22,6 +29,9 @@ type SendResult struct {
 	// Conflicting lists the conflicts in the order of the request, up to the first 1,000.
 	Conflicting []ConflictingEvent `json:"conflicting,omitempty"`
 	Events      []SentEvent        `json:"events,omitempty"` // only with ?detail=1
+	// First is the position of the first event, and each further event has the next ordinal. With "Prefer: return=minimal",
+	// it replaces the list of events if all of them are new and valid CloudEvents.
+	First Position `json:"first,omitzero"`
 }
 
 // ConflictingEvent is an event that is not delivered, because its source and id belong to a different or cancelled event.

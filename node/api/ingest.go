@@ -63,6 +63,9 @@ func encodeCounts(r *apitype.SendResult) []byte {
 	b = strconv.AppendInt(append(b, `,"accepted":`...), int64(r.Accepted), 10)
 	b = strconv.AppendInt(append(b, `,"duplicates":`...), int64(r.Duplicates), 10)
 	b = strconv.AppendInt(append(b, `,"poisoned":`...), int64(r.Poisoned), 10)
+	if !r.First.IsZero() {
+		b = append(b, `,"first":"`+r.First.String()+`"`...)
+	}
 	return append(b, "}\n"...)
 }
 
@@ -84,6 +87,9 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 		return nil, a.uploadProblem(w, err)
 	}
 
+	// Decide this now, because using upload after the commit would keep its body in memory until then.
+	mayShorten := upload.HasCloudEvents() && isOn(r, "detail") && prefersMinimal(r.Header)
+
 	receipt, err := request.Accept(ctx, ch, progress, func(defaults event.Defaults) ([]event.Event, error) {
 		events, err := upload.Parse(defaults, ingest.NewID)
 
@@ -96,6 +102,10 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 	}
 	if err != nil {
 		return nil, a.uploadProblem(w, err)
+	}
+
+	if mayShorten && allNewAndValid(receipt) {
+		return minimalResponse(receipt), nil
 	}
 
 	response := responseOfReceipt(r, receipt)

@@ -25,6 +25,8 @@ import (
 var rules = map[string]func(t *testing.T, language string){
 	"events gather while a request is under way":          gathers,
 	"a request has all that the event has":                encodes,
+	"a short response gives each event its position":      expandsShortResponses,
+	"a short response must account for each event":        checksShortResponses,
 	"a lost response is retried with the same ids":        retriesLostResponses,
 	"an unknown outcome stays unknown after a rejection":  staysUnknown,
 	"a retry ends before the dedup window does":           stopsRetrying,
@@ -85,6 +87,40 @@ func gathers(t *testing.T, language string) {
 	}
 	s.requireStored(ids...)
 	require.Len(t, s.nodes(), 2)
+}
+
+func expandsShortResponses(t *testing.T, language string) {
+	const index = 1<<53 + 1 // which a JavaScript number cannot hold
+	d, _, g := gated(t, language, command{}, func(c *call) {
+		if c.number == 0 || c.request.Header.Get(apitype.HeaderPrefer) != apitype.PreferMinimal {
+			c.commit()
+			return
+		}
+		first := apitype.Position{Index: index, Ordinal: 8}
+		_ = json.NewEncoder(c).Encode(apitype.SendResult{Index: index, Accepted: len(c.ids), First: first})
+	})
+	ids := d.enqueueMany("e", 4, command{})
+	g.open()
+
+	for i, id := range ids {
+		want := report{Kind: "outcome", N: 1 + i, Outcome: committed, ID: id, Position: fmt.Sprint(index, ".", 8+i)}
+		require.Equal(t, want, d.outcome(want.N))
+	}
+}
+
+func checksShortResponses(t *testing.T, language string) {
+	wrong := []string{`{"accepted":2,"first":"7.0"}`, `{"accepted":1}`, `{"accepted":1,"first":"soon"}`}
+	s := newScripted(t, len(wrong)+1, func(c *call) {
+		if c.number < len(wrong) {
+			_, _ = c.Write([]byte(wrong[c.number]))
+			return
+		}
+		c.commit()
+	})
+
+	d := open(t, language, command{Addresses: s.addresses})
+	require.Equal(t, "1.0", d.expect(d.enqueue(command{}), committed).Position)
+	require.Len(t, s.nodes(), len(wrong)+1)
 }
 
 func encodes(t *testing.T, language string) {

@@ -6,6 +6,7 @@ import http.client
 import json
 import math
 import os
+import re
 import selectors
 import socket
 import ssl
@@ -31,6 +32,9 @@ _MAX_UNTRUSTED_TEXT = 200
 _TOKEN_PIECE = 8
 _PROBLEM_PREFIX = "urn:penstock:problem:"
 _REUSED_ID = _PROBLEM_PREFIX + "reused-id"
+_EVENTS_HEADERS = {"Content-Type": "application/cloudevents-batch+json", "Prefer": "return=minimal"}
+_CANCEL_HEADERS = {"Content-Type": "application/json"}
+_POSITION = re.compile(r"([0-9]+)\.([0-9]+)")
 
 _T = TypeVar("_T")
 
@@ -99,8 +103,7 @@ class Connection:
                 return _with_results(response, [{"conflict": True}] * events)
             return _rejection(response, text, self._token)
 
-        content_type = "application/cloudevents-batch+json"
-        return self._exchange(address, "/events?detail=1", content_type, body, may_leave, interpret)
+        return self._exchange(address, "/events?detail=1", _EVENTS_HEADERS, body, may_leave, interpret)
 
     def cancel(self, address: Address, body: bytes, time_left: float, may_leave: bool) -> dict[str, str] | Failure:
         """Returns the status of each emitter. This shortens the connection's timeout, so don't use a shared one."""
@@ -113,7 +116,7 @@ class Connection:
         done = threading.Event()
         threading.Thread(target=self._watch, args=(done,), daemon=True).start()
         try:
-            return self._exchange(address, "/cancel", "application/json", body, may_leave, interpret)
+            return self._exchange(address, "/cancel", _CANCEL_HEADERS, body, may_leave, interpret)
         finally:
             done.set()
             self.close()
@@ -127,7 +130,7 @@ class Connection:
         self,
         address: Address,
         path: str,
-        content_type: str,
+        headers: dict[str, str],
         body: bytes,
         may_leave: bool,
         interpret: Callable[[http.client.HTTPResponse, bytes], _T],
@@ -146,7 +149,7 @@ class Connection:
             # From here on, the node may commit the request even if we see an error.
             sent = True
             with contextlib.suppress(ConnectionError, ssl.SSLError):  # a 413 can come before the end of the upload
-                connection.request("POST", self._path + path, body, {"Content-Type": content_type, **self._headers})
+                connection.request("POST", self._path + path, body, headers | self._headers)
 
             with connection.getresponse() as response:
                 if response.status < 200:  # http.client skips only 100, and the real response is still to come
@@ -251,10 +254,21 @@ def _is_alive(idle: socket.socket | None) -> bool:
 
 def _success(response: http.client.HTTPResponse, text: bytes, events: int) -> Success:
     """Parses a successful response. It must have a result for each event, because a proxy may also respond with 200."""
-    results = json.loads(text)["events"]
+    fields = json.loads(text)
+    results = fields.get("events") or _results_of_short_form(fields, events)
     if len(results) != events or not all(isinstance(result["position"], str) for result in results):
         raise ValueError(f"the response lacks the results of {events} events")
     return _with_results(response, results)
+
+
+def _results_of_short_form(fields: dict[str, Any], events: int) -> list[dict[str, Any]]:
+    """Expands a response that has only the first position, which means that all events are new and valid."""
+    first = _POSITION.fullmatch(fields.get("first", ""))
+    if not first or fields.get("accepted") != events:
+        return []
+
+    index, ordinal = first[1], int(first[2])
+    return [{"position": f"{index}.{ordinal + i}"} for i in range(events)]
 
 
 def _statuses(text: bytes) -> dict[str, str]:

@@ -18,8 +18,11 @@ const PROBLEM_PREFIX = "urn:penstock:problem:";
 const REUSED_ID = `${PROBLEM_PREFIX}reused-id`;
 
 // The endpoints below the path of a channel.
-const EVENTS = { path: "/events?detail=1", contentType: "application/cloudevents-batch+json" };
-const CANCEL = { path: "/cancel", contentType: "application/json" };
+const EVENTS = {
+  path: "/events?detail=1",
+  headers: { "content-type": "application/cloudevents-batch+json", prefer: "return=minimal" },
+};
+const CANCEL = { path: "/cancel", headers: { "content-type": "application/json" } };
 
 /**
  * @typedef {{ origin: string, proxy: Proxy | undefined, leftAt: number }} Address
@@ -108,13 +111,13 @@ class Connection {
   }
 
   /**
-   * @param {Address} address @param {typeof EVENTS} endpoint @param {string} body @param {boolean} mayLeave
+   * @param {Address} address @param {typeof EVENTS | typeof CANCEL} endpoint @param {string} body @param {boolean} mayLeave
    * @param {{ unsent: boolean }} progress unsent is true only while we can prove that the node has received nothing
    * @returns {Promise<{ response: IncomingMessage, text: string }>}
    */
   #exchange(address, endpoint, body, mayLeave, progress) {
     const secure = address.origin.startsWith("https:");
-    const headers = { "content-type": endpoint.contentType, ...this.#headers };
+    const headers = { ...endpoint.headers, ...this.#headers };
     const options = { method: "POST", headers, agent: this.#agentFor(address) };
 
     const request = (secure ? https : http).request(address.origin + this.#path + endpoint.path, options);
@@ -185,11 +188,25 @@ class Connection {
  * @param {IncomingMessage} response @param {string} text @param {number} events @returns {Success}
  */
 function success(response, text, events) {
-  const results = parse(text)?.events;
+  const fields = parse(text);
+  const results = fields?.events ?? resultsOfShortForm(fields ?? {}, events);
   if (!Array.isArray(results) || results.length !== events || !results.every((r) => typeof r?.position === "string")) {
     throw new Error(`the response lacks the results of ${events} events`);
   }
   return withResults(response, results);
+}
+
+/**
+ * Expands a response that has only the first position, which means that all events are new and valid.
+ * @param {{ first?: unknown, accepted?: unknown }} fields @param {number} events @returns {Result[]}
+ */
+function resultsOfShortForm({ first, accepted }, events) {
+  const position = typeof first === "string" && /^(\d+)\.(\d+)$/.exec(first);
+  if (!position || accepted !== events) return [];
+
+  // The index stays a string, because it may be too large for a number.
+  const [, index, ordinal] = position;
+  return Array.from({ length: events }, (_, i) => ({ position: `${index}.${Number(ordinal) + i}` }));
 }
 
 /** Parses the emitters' statuses. There must be at least one, because a proxy may also respond with 200. @param {string} text */

@@ -127,6 +127,7 @@ operations:
       query offset: {description: "POSITION:RECORD[:closed], committed with the events. It needs source.", pattern: '^[0-9]{1,20}:[0-9]{1,20}(:closed)?$'}
       query detail: {description: Return the position of each event.}
       header Penstock-Previous-Offset: {description: "POSITION:RECORD at which this request begins. After a restore, it shows whether offset would skip lost events.", pattern: '^[0-9]{1,20}:[0-9]{1,20}(:closed)?$'}
+      header Prefer: {description: "With detail, return=minimal replaces the list of events by the position first, if all are new and valid CloudEvents.", example: return=minimal}
       header Idempotency-Key: {description: "Gives plain events the ids KEY/0, KEY/1 and so on, so that a retry is safe.", maxLength: 255, example: order-17}
       header Penstock-Key: {description: The order key of plain events., maxLength: 4096}
       header Penstock-Source: {description: The source of plain events., maxLength: 4096}
