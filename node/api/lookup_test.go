@@ -31,4 +31,5 @@ func TestLookupFindsEventsAndDeadLetters(t *testing.T) {
 	for _, invalid := range []string{`{"event_ids":["a"]}`, `{"until":"soon"}`, tooMany} {
 		s.call("POST", "/v1/lookup", invalid).problem(400, "bad-request")
 	}
+	s.call("POST", "/v1/lookup", `{"channel":"none","event_ids":["a"]}`).problem(404, "no-such-channel")
 }

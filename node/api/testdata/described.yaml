@@ -227,6 +227,7 @@ operations:
     id: lookUp
     tag: events
     summary: Find many events or dead letters by their ids
+    statuses: [404]
     request:
       application/json:
         example: {channel: orders, event_ids: [order-17, order-18]}
