@@ -19,6 +19,7 @@ import (
 type options struct {
 	binary, old, dir, doc string
 	seconds               float64
+	turn                  time.Duration
 	rounds, runs, events  int
 	parts                 []string
 	only                  string
@@ -47,6 +48,8 @@ var comparisons = map[string]func(context.Context, options) (string, error){
 
 func (o *options) duration() time.Duration { return time.Duration(o.seconds * float64(time.Second)) }
 
+func (o *options) warmUpTime() time.Duration { return min(time.Second, o.duration()/3) }
+
 func main() {
 	if len(os.Args) > 1 && os.Args[1] == "peer" {
 		if err := peer(os.Args[2:]); err != nil {
@@ -61,13 +64,14 @@ func main() {
 	flag.StringVar(&o.binary, "binary", "bin/penstock", "the penstock under test")
 	flag.StringVar(&o.dir, "dir", os.TempDir(), "a directory on the disk to measure")
 	flag.StringVar(&o.doc, "doc", "", "document to write the tables into (default: standard output)")
-	flag.StringVar(&o.old, "old", "", "the penstock that the parts builds and delivery-builds compare with")
+	flag.StringVar(&o.old, "old", "", "another penstock to compare with, in the parts builds, delivery-builds, single, queues and webhooks")
 	flag.Float64Var(&o.seconds, "seconds", 3, "duration of one measurement")
+	flag.DurationVar(&o.turn, "turn", 500*time.Millisecond, "how long one system runs before the next, in the parts single, queues and webhooks")
 	flag.IntVar(&o.rounds, "rounds", 5, "repetitions in the parts single, slow, webhooks, ingest, emit, filters, outbox and connectors")
 	flag.IntVar(&o.runs, "runs", 7, "repetitions in the other parts")
 	flag.StringVar(&parts, "parts", "ingest,emit,filters,outbox,tls", "comma-separated list of: single, slow, queues, ingest, webhooks, emit, filters, transforms, outbox, tls, traces, connectors, distant, scale, builds, delivery-builds")
 	flag.IntVar(&o.events, "events", 600_000, "events in one run of the part connectors")
-	flag.StringVar(&o.only, "only", "", "in the parts single, slow, webhooks and ingest, measure only systems whose name contains this text; in scale and delivery-builds, only such rows")
+	flag.StringVar(&o.only, "only", "", "in the parts slow and ingest, measure only systems whose name contains this text; in the others that support it, only such rows")
 	flag.Parse()
 	o.parts = strings.Split(parts, ",")
 
@@ -90,6 +94,9 @@ func run(ctx context.Context, o options) error {
 	}
 	if o.rounds < 1 || o.runs < 1 {
 		return errors.New("-rounds and -runs must be at least 1")
+	}
+	if o.seconds <= 0 || o.turn <= 0 {
+		return errors.New("-seconds and -turn must be more than 0")
 	}
 
 	dir, err := os.MkdirTemp(o.dir, "penstock-compare-")

@@ -31,6 +31,9 @@ type natsSystem struct {
 	always  bool
 	clients []string
 	nodes   []*launch.Process
+
+	// callers are connections to the leader. They outlast a load, so that opening them does not count as its CPU time.
+	callers []jetstream.JetStream
 }
 
 func (n *natsSystem) name() string {
@@ -101,10 +104,13 @@ func (n *natsSystem) start(dir string) error {
 func (n *natsSystem) processes() []*launch.Process { return n.nodes }
 
 func (n *natsSystem) stop() {
+	for _, js := range n.callers {
+		js.Conn().Close()
+	}
 	for _, p := range n.nodes {
 		p.Kill()
 	}
-	n.nodes = nil
+	n.nodes, n.callers = nil, nil
 }
 
 // load publishes to the stream's leader. Unless the row's mode is connectionEach, it does so asynchronously from one
@@ -147,18 +153,16 @@ func (n *natsSystem) load(ctx context.Context, r row, d time.Duration) (sent, er
 // loadFromOwnConnections gives each caller a connection, on which it waits for one message at a time. That is how
 // Penstock's single requests are sent.
 func (n *natsSystem) loadFromOwnConnections(ctx context.Context, r row, d time.Duration) (sent, error) {
-	var callers []jetstream.JetStream
-	for range r.inFlight {
-		nc, js, err := n.leader(1)
+	for len(n.callers) < r.inFlight {
+		_, js, err := n.leader(1)
 		if err != nil {
 			return sent{}, err
 		}
-		defer nc.Close()
-		callers = append(callers, js)
+		n.callers = append(n.callers, js)
 	}
 
 	return fromCallers(r, d, func(caller int, data []byte) error {
-		_, err := callers[caller].Publish(ctx, subject, data)
+		_, err := n.callers[caller].Publish(ctx, subject, data)
 		return err
 	})
 }

@@ -28,10 +28,11 @@ type penstock struct {
 	handicap handicap
 	sqs      []string // the nodes' SQS ports, if they have any; they then want the credentials of package sqsclient
 
-	proxies []net.Listener
-	http    []string
-	layout  []launch.Node
-	nodes   []*launch.Process
+	proxies   []net.Listener
+	http      []string
+	layout    []launch.Node
+	nodes     []*launch.Process
+	producers *client.Client // of the rows byProducer
 }
 
 func (p *penstock) name() string { return "Penstock" }
@@ -121,13 +122,16 @@ func (p *penstock) token() string {
 func (p *penstock) processes() []*launch.Process { return p.nodes }
 
 func (p *penstock) stop() {
+	if p.producers != nil {
+		p.producers.Close()
+	}
 	for _, n := range p.nodes {
 		n.Kill()
 	}
 	for _, proxy := range p.proxies {
 		proxy.Close()
 	}
-	p.nodes, p.proxies = nil, nil
+	p.nodes, p.proxies, p.producers = nil, nil, nil
 }
 
 // The modes of a row. Without one, the load generator sends to the leader.
@@ -164,6 +168,7 @@ func (p *penstock) ingest(ctx context.Context, r row, d time.Duration, channel s
 		Timeout:     15 * time.Second,
 		Connections: r.inFlight,
 		Batch:       r.batch,
+		Rate:        r.perSecond,
 		Size:        eventBytes,
 		Payload:     r.payload,
 		Seed:        payloadSeed,

@@ -80,24 +80,35 @@ func (db *postgres) stop() {
 	_ = os.RemoveAll(filepath.Join(db.dir, "postgres")) // or the next start reports it
 }
 
-// withWorker runs a worker process during use. It empties the table first, so that no run pays for the dead rows
-// of another worker.
-func (db *postgres) withWorker(ctx context.Context, to endpoint, claim, batch int, use func(route) error) error {
+// startWorker starts a worker process, which the caller kills. It empties the table first, so that no run pays for the dead
+// rows of another worker.
+func (db *postgres) startWorker(ctx context.Context, to endpoint, claim, batch int) (*launch.Process, route, error) {
 	if _, err := db.pool.Exec(ctx, `TRUNCATE outbox`); err != nil {
-		return err
+		return nil, route{}, err
 	}
 
 	worker, err := startPeer(db.dir, "worker", "worker", db.url, to.url, to.caFile, fmt.Sprint(claim), fmt.Sprint(batch))
+	return worker, route{send: db.insert, servers: []*launch.Process{db.server, worker}}, err
+}
+
+// withWorker runs a worker process during use.
+func (db *postgres) withWorker(ctx context.Context, to endpoint, claim, batch int, use func(route) error) error {
+	worker, path, err := db.startWorker(ctx, to, claim, batch)
 	if err != nil {
 		return err
 	}
 	defer worker.Kill()
 
-	if err := use(route{send: db.insert, servers: []*launch.Process{db.server, worker}}); err != nil {
-		log, _ := os.ReadFile(filepath.Join(db.dir, "worker.log"))
-		return fmt.Errorf("%w; the worker's output: %q", err, log)
+	return db.withWorkerOutput(use(path))
+}
+
+// withWorkerOutput adds what the worker has printed to an error, because a worker that fails only shows as missing events.
+func (db *postgres) withWorkerOutput(err error) error {
+	if err == nil {
+		return nil
 	}
-	return nil
+	log, _ := os.ReadFile(filepath.Join(db.dir, "worker.log"))
+	return fmt.Errorf("%w; the worker's output: %q", err, log)
 }
 
 func (db *postgres) insert(ctx context.Context, events [][]byte) (err error) {

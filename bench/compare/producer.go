@@ -11,12 +11,14 @@ import (
 
 // produce lets r.inFlight goroutines share one producer of the Go client. Each waits for its own event.
 func (p *penstock) produce(ctx context.Context, r row, d time.Duration) (sent, error) {
-	c, err := p.client()
-	if err != nil {
-		return sent{}, err
+	// The client outlasts the load, so that it finds the leader and connects only once.
+	if p.producers == nil {
+		var err error
+		if p.producers, err = p.client(); err != nil {
+			return sent{}, err
+		}
 	}
-	defer c.Close()
-	producer := c.Producer("bench", "/bench", client.ProducerOptions{})
+	producer := p.producers.Producer("bench", "/bench", client.ProducerOptions{})
 
 	got, err := fromCallers(r, d, func(_ int, data []byte) error {
 		_, err := producer.Send(ctx, client.Event{Type: "bench", Data: json.RawMessage(data)})

@@ -4,8 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -20,8 +21,11 @@ const (
 	workBatches = "receive and acknowledge, 32 workers, batches of 10"
 	sendSingly  = "send, 64 workers, one by one"
 	workSingly  = "receive and acknowledge, 64 workers, one by one"
-	oneWorker   = "receive and acknowledge, one worker" + latency
+	sendAlone   = "send, one worker"
+	workAlone   = "receive and acknowledge, one worker"
 )
+
+const queueNodes = 3
 
 // workQueue is a queue on three nodes. Each worker has its own connection, and they are spread over the nodes.
 type workQueue interface {
@@ -31,56 +35,140 @@ type workQueue interface {
 	processes() []*launch.Process
 }
 
-func compareQueues(ctx context.Context, o options) (string, error) {
-	var r results
-	err := r.inRounds(o, []turn{
-		{thisBuild, func(n note) error { return ownQueue(ctx, o, n) }},
-		{theNATS, func(n note) error { return rivalQueue(ctx, o, n) }},
-	})
-
-	return roundsCaption(o) + ratioTable([]ratio{
-		r.against(theNATS, sendBatches+cpuPerEvent),
-		r.against(theNATS, workBatches+cpuPerEvent),
-		r.against(theNATS, sendSingly+cpuPerEvent),
-		r.against(theNATS, workSingly+cpuPerEvent),
-		r.against(theNATS, oneWorker),
-		{"p99 of ingest beside 3,000 long polls ÷ without", r.of(thisBuild, besidePolls) / r.of(thisBuild, withoutPolls)},
-	}) + "\n" + r.table(theNATS), err
+// queueRow is one way to fill a queue and to empty it again.
+type queueRow struct {
+	send, work     string
+	workers, batch int
+	perSecond      int // roughly the messages that either system handles, which sets the size of a turn
 }
 
-// measureQueue fills the queue and empties it, for each kind of load. The first pass warms up.
-func measureQueue(ctx context.Context, o options, q workQueue, n note) error {
+var queueRows = []queueRow{
+	{sendBatches, workBatches, 32, 10, 15_000},
+	{sendSingly, workSingly, 64, 1, 6000},
+	{sendAlone, workAlone, 1, 1, 500},
+}
+
+func compareQueues(ctx context.Context, o options) (string, error) {
+	var r results
+	if err := eachRound(o, func() error { return queueRound(ctx, o, &r) }); err != nil {
+		return "", err
+	}
+
+	var ratios []ratio
+	for _, row := range []string{sendBatches, workBatches, sendSingly, workSingly} {
+		ratios = append(ratios, r.against(theNATS, row+perSecond), r.against(theNATS, row+cpuPerEvent))
+	}
+	ratios = append(ratios,
+		r.against(theNATS, workAlone+latency),
+		ratio{"p99 of ingest beside 3,000 long polls ÷ without", r.of(thisBuild, besidePolls) / r.of(thisBuild, withoutPolls)})
+
+	return turnsCaption(o) + ratioTable(append(ratios, r.againstOld()...)) + "\n" + r.table(theNATS), nil
+}
+
+// queueRound measures every row on new clusters.
+func queueRound(ctx context.Context, o options, r *results) error {
+	var own []sqsQueue
+	var queues []namedQueue
+	for _, b := range o.builds() {
+		q, remove, err := startSQSQueue(ctx, o, b.binary)
+		if err != nil {
+			return err
+		}
+		defer remove()
+		own = append(own, q)
+		queues = append(queues, namedQueue{b.setup, q})
+	}
+
+	rival, remove, err := startNATSQueue(ctx, o)
+	if err != nil {
+		return err
+	}
+	defer remove()
+	queues = append(queues, namedQueue{theNATS, rival})
+
+	for _, row := range queueRows {
+		if err := row.measure(ctx, o, r, queues); err != nil {
+			return err
+		}
+	}
+
+	if !strings.Contains(besidePolls, o.only) {
+		return nil
+	}
+	return own[0].idlePolls(ctx, o, r.noteFor(thisBuild))
+}
+
+// namedQueue is the queue of a setup.
+type namedQueue struct {
+	setup string
+	workQueue
+}
+
+// measure fills the queues and empties them. A turn has a fixed number of messages, so the workers take exactly what was sent.
+func (row queueRow) measure(ctx context.Context, o options, r *results, queues []namedQueue) error {
+	if !strings.Contains(row.send, o.only) && !strings.Contains(row.work, o.only) {
+		return nil
+	}
+	o.only = "" // neither half can run without the other
+
 	next := jsonBatches.payloads()
 	bodies := make([][]byte, 1000)
 	for i := range bodies {
 		bodies[i] = next()
 	}
 
-	for _, row := range []struct {
-		send, work               string
-		workers, batch, messages int
-	}{{"", "", 64, 10, 5000}, {sendBatches, workBatches, 32, 10, 15_000}, {sendSingly, workSingly, 64, 1, 6000}} {
-		requests := int(float64(row.messages)*o.seconds) / row.batch
-		err := inParallel(q, n, row.send, row.workers, requests, row.batch, func(worker, i int) error {
+	var senders, workers []contender
+	for _, q := range queues {
+		senders = append(senders, row.contender(q, func(worker, i int) error {
 			return q.send(ctx, worker, bodies[i*row.batch%len(bodies):][:row.batch])
-		})
-		if err == nil {
-			err = inParallel(q, n, row.work, row.workers, requests, row.batch, func(worker, _ int) error { return consume(ctx, q, worker, row.batch) })
-		}
-		if err != nil {
-			return fmt.Errorf("%s: %w", cmp.Or(row.send, "warm up"), err)
-		}
+		}))
+		workers = append(workers, row.contender(q, func(worker, _ int) error { return consume(ctx, q, worker, row.batch) }))
 	}
 
-	// Finally, measure the latency of one worker at a time.
-	for some := range slices.Chunk(bodies[:300], 10) {
-		if err := q.send(ctx, 0, some); err != nil {
-			return err
-		}
+	if err := r.alternate(o, row.send, o.duration(), senders); err != nil {
+		return err
 	}
-	times, err := timesOf(300, func(i int) error { return consume(ctx, q, i%3, 1) })
-	n(oneWorker, median(times))
-	return err
+	return r.alternate(o, row.work, o.duration(), workers)
+}
+
+func (row queueRow) contender(q namedQueue, request func(worker, i int) error) contender {
+	return contender{q.setup, q.processes(), func(d time.Duration) (sent, error) {
+		requests := max(1, int(float64(row.perSecond)*d.Seconds())/row.batch)
+		return row.inParallel(requests, request)
+	}}
+}
+
+// inParallel divides the requests among the workers.
+func (row queueRow) inParallel(requests int, request func(worker, i int) error) (sent, error) {
+	var mu sync.Mutex // guards watch.latency
+	watch := startStopwatch()
+
+	var all errgroup.Group
+	var begun atomic.Int64
+	for worker := range row.workers {
+		all.Go(func() error {
+			for i := int(begun.Add(1)); i <= requests; i = int(begun.Add(1)) {
+				// A lone worker visits the nodes in turn, because its latency depends on the node's role.
+				connection := worker
+				if row.workers == 1 {
+					connection = i % queueNodes
+				}
+
+				began := time.Now()
+				if err := request(connection, i); err != nil {
+					return err
+				}
+
+				mu.Lock()
+				watch.record(began)
+				mu.Unlock()
+			}
+			return nil
+		})
+	}
+
+	err := all.Wait()
+	return watch.stop(int64(requests * row.batch)), err
 }
 
 // consume receives and acknowledges exactly that many messages.
@@ -93,35 +181,6 @@ func consume(ctx context.Context, q workQueue, worker, messages int) error {
 		}
 	}
 	return nil
-}
-
-// inParallel divides the requests among the workers, and notes the row unless its name is empty.
-func inParallel(q workQueue, n note, name string, workers, requests, batch int, request func(worker, i int) error) error {
-	before, err := usageOf(q.processes())
-	if err != nil {
-		return err
-	}
-
-	var all errgroup.Group
-	var begun atomic.Int64
-	began := time.Now()
-	for worker := range workers {
-		all.Go(func() (err error) {
-			for i := int(begun.Add(1)); i <= requests && err == nil; i = int(begun.Add(1)) {
-				err = request(worker, i)
-			}
-			return err
-		})
-	}
-
-	if err := all.Wait(); err != nil || name == "" {
-		return err
-	}
-
-	after, err := usageOf(q.processes())
-	n(name+perSecond, float64(requests*batch)/time.Since(began).Seconds())
-	n(name+cpuPerEvent, 1e6*(after.cpu-before.cpu)/float64(requests*batch))
-	return err
 }
 
 // timesOf returns the sorted milliseconds of n calls in a row.

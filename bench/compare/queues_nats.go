@@ -19,22 +19,33 @@ type natsQueue struct {
 	consumers []jetstream.Consumer
 }
 
-func rivalQueue(ctx context.Context, o options, n note) error {
+func startNATSQueue(ctx context.Context, o options) (*natsQueue, func(), error) {
 	q := &natsQueue{natsSystem: &natsSystem{always: true}}
-	return withCluster(o, q.natsSystem, func() error {
-		for worker := range 64 {
-			nc, err := nats.Connect("nats://"+q.clients[worker%3], nats.DontRandomize())
-			if err != nil {
-				return err
-			}
-			defer nc.Close()
-			if err := wait.Poll(time.Minute, "a work queue", func() error { return q.join(ctx, nc) }); err != nil {
-				return err
-			}
-		}
+	removeCluster, err := startCluster(o, q.natsSystem)
+	if err != nil {
+		return nil, nil, err
+	}
 
-		return measureQueue(ctx, o, q, n)
-	})
+	var connections []*nats.Conn
+	remove := func() {
+		for _, nc := range connections {
+			nc.Close()
+		}
+		removeCluster()
+	}
+
+	for worker := range 64 {
+		nc, err := nats.Connect("nats://"+q.clients[worker%queueNodes], nats.DontRandomize())
+		if err == nil {
+			connections = append(connections, nc)
+			err = wait.Poll(time.Minute, "a work queue", func() error { return q.join(ctx, nc) })
+		}
+		if err != nil {
+			remove()
+			return nil, nil, err
+		}
+	}
+	return q, remove, nil
 }
 
 // join adds a worker's connection. The first call also creates the stream and its consumer.

@@ -24,31 +24,32 @@ type sqsQueue struct {
 	web *http.Client
 }
 
-func ownQueue(ctx context.Context, o options, n note) error {
+func startSQSQueue(ctx context.Context, o options, binary string) (q sqsQueue, remove func(), err error) {
 	tokens, err := sqsclient.WriteTokens(o.dir, nil)
 	if err != nil {
-		return err
+		return q, nil, err
 	}
 
-	q := sqsQueue{&penstock{binary: o.binary, env: []string{"PENSTOCK_AUTH_TOKENS=" + tokens}}, &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1024}}}
-	defer q.web.CloseIdleConnections()
-	if q.sqs, err = launch.FreeAddrs(3); err != nil {
-		return err
+	q = sqsQueue{
+		penstock: &penstock{binary: binary, env: []string{"PENSTOCK_AUTH_TOKENS=" + tokens}},
+		web:      &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 1024}},
+	}
+	if q.sqs, err = launch.FreeAddrs(queueNodes); err != nil {
+		return q, nil, err
+	}
+	if remove, err = startCluster(o, q.penstock); err != nil {
+		return q, nil, err
 	}
 
-	return withCluster(o, q.penstock, func() error {
-		if _, err := q.at(0).Call(ctx, "CreateQueue", nil); err != nil {
-			return err
-		}
-		if err := measureQueue(ctx, o, q, n); err != nil {
-			return err
-		}
-		return q.idlePolls(ctx, o, n)
-	})
+	if _, err := q.at(0).Call(ctx, "CreateQueue", nil); err != nil {
+		remove()
+		return q, nil, err
+	}
+	return q, remove, nil
 }
 
 func (q sqsQueue) at(worker int) sqsclient.Client {
-	return sqsclient.Client{HTTP: q.web, URL: "http://" + q.sqs[worker%3], Queue: "work"}
+	return sqsclient.Client{HTTP: q.web, URL: "http://" + q.sqs[worker%queueNodes], Queue: "work"}
 }
 
 func (q sqsQueue) send(ctx context.Context, worker int, bodies [][]byte) error {

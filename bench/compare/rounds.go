@@ -12,10 +12,22 @@ import (
 // The setups that the parts single, slow, queues and webhooks compare.
 const (
 	thisBuild = "Penstock"
+	oldBuild  = "old"
 	theNATS   = "NATS"
 	theOutbox = "outbox"
 	physics   = "physical limit"
 )
+
+// build is a binary of Penstock, with the name of its setup.
+type build struct{ setup, binary string }
+
+// builds returns the binary under test, and the one of -old if there is one.
+func (o *options) builds() []build {
+	if o.old == "" {
+		return []build{{thisBuild, o.binary}}
+	}
+	return []build{{thisBuild, o.binary}, {oldBuild, o.old}}
+}
 
 // The units at the end of a figure's name. Only for perSecond is more better.
 const (
@@ -100,8 +112,22 @@ func (r *results) against(setup, figure string) ratio {
 	return ratio{figure + " ÷ " + setup, median(pairs)}
 }
 
+// againstOld compares each figure that the old binary has too.
+func (r *results) againstOld() (ratios []ratio) {
+	for _, figure := range r.names {
+		if len(r.values[key{oldBuild, figure}]) > 0 {
+			ratios = append(ratios, r.against(oldBuild, figure))
+		}
+	}
+	return ratios
+}
+
 // table has the medians, and the range of Penstock's values.
 func (r *results) table(setups ...string) string {
+	if len(r.againstOld()) > 0 {
+		setups = append([]string{oldBuild}, setups...)
+	}
+
 	var b strings.Builder
 	fmt.Fprintf(&b, "| | %s | its range | %s |\n|---|%s\n", thisBuild, strings.Join(setups, " | "), strings.Repeat("---:|", 2+len(setups)))
 

@@ -15,40 +15,65 @@ import (
 	"penstock/internal/tool/load"
 )
 
-// running is a Penstock cluster during its turn.
+// running is a Penstock cluster of one round.
 type running struct {
 	*penstock
+	setup            string
 	leader, follower *client.Client
 	leaderID         string
 	note             note
+	remove           func()
+}
+
+// startBuild starts a cluster, which the caller closes.
+func (s singleRun) startBuild(ctx context.Context, b build) (c running, err error) {
+	c = running{penstock: &penstock{binary: b.binary, env: s.nodeEnv}, setup: b.setup}
+	if c.remove, err = startCluster(s.options, c.penstock); err != nil {
+		return running{}, err
+	}
+
+	if err := c.connect(ctx); err != nil {
+		c.remove()
+		return running{}, err
+	}
+	return c, nil
+}
+
+func (c *running) connect(ctx context.Context) error {
+	leader, follower, err := c.roles(ctx)
+	if err != nil {
+		return err
+	}
+
+	c.leaderID = leader.ID
+	if c.leader, err = clientOf(leader); err != nil {
+		return err
+	}
+	c.follower, err = clientOf(follower)
+	return err
+}
+
+func (c running) close() {
+	c.leader.Close()
+	c.follower.Close()
+	c.remove()
 }
 
 // onCluster takes the steps on one new cluster.
 func (s singleRun) onCluster(ctx context.Context, n note, steps ...func(context.Context, running) error) error {
-	c := running{penstock: &penstock{binary: s.binary, env: s.nodeEnv}, note: n}
-	return withCluster(s.options, c.penstock, func() error {
-		leader, follower, err := c.roles(ctx)
-		if err != nil {
-			return err
-		}
+	c, err := s.startBuild(ctx, build{thisBuild, s.binary})
+	if err != nil {
+		return err
+	}
+	defer c.close()
 
-		if c.leader, err = clientOf(leader); err != nil {
+	c.note = n
+	for _, step := range steps {
+		if err := step(ctx, c); err != nil {
 			return err
 		}
-		defer c.leader.Close()
-		if c.follower, err = clientOf(follower); err != nil {
-			return err
-		}
-		defer c.follower.Close()
-		c.leaderID = leader.ID
-
-		for _, step := range steps {
-			if err := step(ctx, c); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+	}
+	return nil
 }
 
 // memory measures the peak memory use while 500,000 events are ingested. It must run first, because it reads the peak since
@@ -136,15 +161,8 @@ func (s singleRun) forwarding(ctx context.Context, c running) error {
 	}
 
 	forwarded, err := measureWarm(ctx, s.options, c, manyRequests.in(throughFollower))
-	c.note.load(manyInFlight, direct)
-	c.note.load(manyConnected, direct) // Each request in flight has its own connection, so only the rival differs.
 	c.note(forwardingCPU, toMicrosPerEvent*(forwarded.serverCPU-direct.serverCPU))
 	return err
-}
-
-func (s singleRun) ingest(ctx context.Context, c running) error {
-	return errors.Join(s.row(ctx, c, oneInFlight, oneRequest), s.row(ctx, c, withProducer, manyRequests.in(byProducer)),
-		s.row(ctx, c, inBatches, jsonBatches))
 }
 
 func (s singleRun) row(ctx context.Context, c running, name string, r row) error {
@@ -181,15 +199,6 @@ func (s singleRun) ownedRoutes(ctx context.Context, c running) (onLeader, onFoll
 		return nil
 	})
 	return onLeader, onFollower, err
-}
-
-// delivery uses an emitter on a follower, because two emitters in three run on one.
-func (s singleRun) delivery(ctx context.Context, c running) error {
-	_, path, err := s.ownedRoutes(ctx, c)
-	if err != nil {
-		return err
-	}
-	return errors.Join(settle(s.dir), s.trip(ctx, steady, path, c.note), s.trip(ctx, flatOut, path, c.note))
 }
 
 func (s singleRun) arrival(ctx context.Context, c running) error {

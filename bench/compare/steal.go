@@ -26,20 +26,15 @@ type disturbance struct {
 func undisturbed[T any](d *disturbance, measure func() (T, error)) (best T, err error) {
 	least := math.Inf(1)
 	for try := 1; ; try++ {
-		before, err := cpuTimes()
-		if err != nil {
-			return best, err
-		}
-		v, err := measure()
-		if err != nil {
-			return best, err
-		}
-		after, err := cpuTimes()
+		var v T
+		share, err := stolenDuring(func() (err error) {
+			v, err = measure()
+			return err
+		})
 		if err != nil {
 			return best, err
 		}
 
-		share := after.since(before)
 		if share < least {
 			best, least = v, share
 		}
@@ -52,6 +47,27 @@ func undisturbed[T any](d *disturbance, measure func() (T, error)) (best T, err 
 		d.again++
 		fmt.Fprintf(os.Stderr, "  the host took %.0f %% of the CPU: again\n", 100*share)
 	}
+}
+
+// observe records the steal during measure, without repeating it. That suits systems that take turns, which all suffer alike.
+func (d *disturbance) observe(measure func() error) error {
+	share, err := stolenDuring(measure)
+	d.shares = append(d.shares, share)
+	return err
+}
+
+// stolenDuring returns the share of the CPU that the host took while measure ran.
+func stolenDuring(measure func() error) (float64, error) {
+	before, err := cpuTimes()
+	if err != nil {
+		return 0, err
+	}
+	if err := measure(); err != nil {
+		return 0, err
+	}
+
+	after, err := cpuTimes()
+	return after.since(before), err
 }
 
 // String says how disturbed the measurements were.

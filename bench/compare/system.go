@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -34,7 +33,8 @@ type row struct {
 	name            string
 	inFlight, batch int
 	payload         string
-	mode            string // fastBatches, atomicBatches or connectionEach for NATS, throughFollower or byProducer for Penstock, or empty
+	perSecond       float64 // events; 0 means as fast as the responses arrive. Only for Penstock.
+	mode            string  // fastBatches, atomicBatches or connectionEach for NATS, throughFollower or byProducer for Penstock, or empty
 }
 
 func (r row) in(mode string) row {
@@ -92,25 +92,38 @@ func compareIngest(ctx context.Context, o options) (string, error) {
 	return ingestTables(o, out, disk), nil
 }
 
-// withCluster starts a system in an empty directory, calls use, and removes both.
-func withCluster(o options, s system, use func() error) error {
-	dir := filepath.Join(o.dir, "run")
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
+// startCluster starts a system in an empty directory. The function that it returns removes both.
+func startCluster(o options, s system) (remove func(), err error) {
+	dir, err := os.MkdirTemp(o.dir, "run")
+	if err != nil {
+		return nil, err
 	}
-	defer os.RemoveAll(dir)
 
-	defer s.stop()
+	remove = func() {
+		s.stop()
+		os.RemoveAll(dir)
+	}
 	if err := s.start(dir); err != nil {
+		remove()
+		return nil, err
+	}
+	return remove, nil
+}
+
+// withCluster runs a system while use does.
+func withCluster(o options, s system, use func() error) error {
+	remove, err := startCluster(o, s)
+	if err != nil {
 		return err
 	}
+	defer remove()
 	return use()
 }
 
 // warmUp runs a row's load briefly, to keep one-time costs out of the measurement: new files, connections, tables and the
 // first use of memory.
 func warmUp(ctx context.Context, o options, s system, r row) error {
-	if _, err := s.load(ctx, r, min(time.Second, o.duration()/3)); err != nil {
+	if _, err := s.load(ctx, r, o.warmUpTime()); err != nil {
 		return fmt.Errorf("%s: warm up: %w", r.name, err)
 	}
 	return settle(o.dir)

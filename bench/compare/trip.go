@@ -26,6 +26,7 @@ type route struct {
 
 // trip is the result of one measurement. Times are in milliseconds since the producer's request was due.
 type trip struct {
+	arrived                      sent
 	rate, acknowledged, p50, p99 float64
 	cpu                          float64 // seconds per 100 000 events
 	perWebhook                   float64 // events
@@ -111,6 +112,7 @@ func (d *destination) measure(ctx context.Context, t traffic, path route, length
 	s := d.arrived.stop(d.arrived.latency.TotalCount())
 	events := float64(s.events)
 	return trip{
+		arrived:      s,
 		rate:         events / s.seconds,
 		acknowledged: d.acknowledged.stop(s.events).p50,
 		p50:          s.p50,
@@ -118,6 +120,14 @@ func (d *destination) measure(ctx context.Context, t traffic, path route, length
 		cpu:          (familyCPU(path.servers) - before) / events * 1e5,
 		perWebhook:   events / float64(d.webhooks),
 	}, nil
+}
+
+// contender sends traffic along a route.
+func (d *destination) contender(ctx context.Context, setup string, t traffic, path route) contender {
+	return contender{setup, path.servers, func(length time.Duration) (sent, error) {
+		got, err := d.measure(ctx, t, path, length)
+		return got.arrived, err
+	}}
 }
 
 // produce runs the producers. At a fixed rate it times each request from its schedule, so that a stall counts for

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"time"
 
@@ -44,12 +43,7 @@ func compareWebhooks(ctx context.Context, o options) (string, error) {
 	var r results
 	var ratios []ratio
 	for _, row := range rows {
-		err := r.inRounds(o, []turn{
-			{thisBuild, func(n note) error { return row.onCluster(ctx, n, row.throughPenstock) }},
-			{theOutbox, func(n note) error { return row.outbox(ctx, n, row.traffic) }},
-			{theNATS, func(n note) error { return row.throughNATS(ctx, n) }},
-		})
-		if err != nil {
+		if err := eachRound(o, func() error { return row.round(ctx, &r) }); err != nil {
 			return "", fmt.Errorf("%s: %w", row.traffic.name, err)
 		}
 
@@ -58,29 +52,46 @@ func compareWebhooks(ctx context.Context, o options) (string, error) {
 			ratios = append(ratios, r.against(rival, name+cpuPerEvent), r.against(rival, name+perSecond))
 		}
 	}
-	return roundsCaption(o) + ratioTable(ratios) + "\n" + r.table(theOutbox, theNATS), nil
+	ratios = append(ratios, r.againstOld()...)
+	return turnsCaption(o) + ratioTable(ratios) + "\n" + r.table(theOutbox, theNATS), nil
 }
 
-// throughPenstock lets all callers share one producer. The emitter runs on a follower, as two in three do.
-func (w webhookRow) throughPenstock(ctx context.Context, c running) error {
-	_, path, err := w.ownedRoutes(ctx, c)
-	if err != nil {
-		return err
+// round measures the row on new clusters. The callers of Penstock share one producer.
+func (w webhookRow) round(ctx context.Context, r *results) error {
+	var contenders []contender
+	for _, b := range w.builds() {
+		c, err := w.startBuild(ctx, b)
+		if err != nil {
+			return err
+		}
+		defer c.close()
+
+		_, path, err := w.ownedRoutes(ctx, c)
+		if err != nil {
+			return err
+		}
+		producer := c.leader.Producer(path.channel, outboxSource, client.ProducerOptions{})
+		defer producer.Close(ctx)
+
+		path.send = func(ctx context.Context, events [][]byte) error {
+			_, err := producer.Send(ctx, client.Event{Type: outboxType, Data: json.RawMessage(events[0])})
+			return err
+		}
+		contenders = append(contenders, w.destination.contender(ctx, b.setup, w.traffic, path))
 	}
 
-	producer := c.leader.Producer(path.channel, outboxSource, client.ProducerOptions{})
-	path.send = func(ctx context.Context, events [][]byte) error {
-		_, err := producer.Send(ctx, client.Event{Type: outboxType, Data: json.RawMessage(events[0])})
-		return err
-	}
-	return errors.Join(w.trip(ctx, w.traffic, path, c.note), producer.Close(ctx))
+	return w.withNATS(ctx, func(path route) error {
+		contenders = append(contenders, w.destination.contender(ctx, theNATS, w.traffic, path))
+		return w.againstOutbox(ctx, r, w.traffic, contenders)
+	})
 }
 
 // natsConsumer is the name of the pull consumer that the NATS worker reads.
 const natsConsumer = "webhooks"
 
-// throughNATS lets all callers share one connection to the stream's leader, which the worker reads from too.
-func (w webhookRow) throughNATS(ctx context.Context, n note) error {
+// withNATS runs NATS and a worker during use. All callers share one connection to the stream's leader, which the worker reads
+// from too.
+func (w webhookRow) withNATS(ctx context.Context, use func(route) error) error {
 	system := &natsSystem{always: true}
 	return withCluster(w.options, system, func() error {
 		conn, js, err := system.leader(w.traffic.producers)
@@ -107,7 +118,7 @@ func (w webhookRow) throughNATS(ctx context.Context, n note) error {
 			_, err := js.Publish(ctx, subject, events[0])
 			return err
 		}
-		return w.trip(ctx, w.traffic, route{send: publish, servers: append(system.processes(), worker)}, n)
+		return use(route{send: publish, servers: append(system.processes(), worker)})
 	})
 }
 
