@@ -198,13 +198,6 @@ func (a *app) printEvent(out *bufio.Writer, e client.TailEvent) error {
 		return err
 	}
 
-	// A buffer that fills up in the middle of a line could split a character, which the escaper would take for invalid bytes.
-	if len(line) > out.Available() {
-		if err := out.Flush(); err != nil {
-			return err
-		}
-	}
-
 	_, err = out.Write(line)
 	return err
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"os"
@@ -33,6 +34,34 @@ func (e escaper) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// streamEscaper is an escaper for buffered output, whose writes may end anywhere. It holds back the beginning of a character until
+// the rest follows, so it is not safe for concurrent use.
+type streamEscaper struct {
+	escaper
+	held []byte
+}
+
+func (e *streamEscaper) Write(p []byte) (int, error) {
+	text := append(e.held, p...)
+	end := endOfWholeCharacters(text)
+	e.held = bytes.Clone(text[end:])
+
+	if _, err := e.escaper.Write(text[:end]); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+// endOfWholeCharacters returns the length of text without an unfinished character at its end.
+func endOfWholeCharacters(text []byte) int {
+	for i := max(0, len(text)-utf8.UTFMax+1); i < len(text); i++ {
+		if !utf8.FullRune(text[i:]) {
+			return i
+		}
+	}
+	return len(text)
+}
+
 // controlsTerminal reports whether r can move the cursor, start an escape sequence or reorder text.
 func controlsTerminal(r rune) bool {
 	// Most text is answered here, without a search in the tables.
@@ -44,7 +73,10 @@ func controlsTerminal(r rune) bool {
 
 // unescaped returns the writer behind an escaper.
 func unescaped(w io.Writer) io.Writer {
-	if e, ok := w.(escaper); ok {
+	switch e := w.(type) {
+	case escaper:
+		return e.raw
+	case *streamEscaper:
 		return e.raw
 	}
 	return w
@@ -91,8 +123,9 @@ func terminalSize(w io.Writer) (columns, rows int) {
 // payloadOut returns the standard output to use for payloads. They are escaped only on a terminal, so a file or a pipe gets
 // them byte for byte.
 func (a *app) payloadOut() io.Writer {
-	if isTerminal(a.stdout) {
-		return a.stdout
+	raw := unescaped(a.stdout)
+	if isTerminal(raw) {
+		return &streamEscaper{escaper: escaper{raw}}
 	}
-	return unescaped(a.stdout)
+	return raw
 }

@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"unicode/utf8"
 
 	"github.com/stretchr/testify/require"
+
+	"penstock/client/apitype"
 )
 
 // screen is a buffer that claims to be a terminal.
@@ -54,6 +57,36 @@ func TestNoCommandPassesControlCharactersToATerminal(t *testing.T) {
 	for _, command := range []string{"tail c -n 1 -o json", "dlq export"} {
 		_, out, _ = cli(t, f, "", strings.Fields(command)...)
 		require.Equal(t, line, out, "a pipe gets events byte for byte")
+	}
+}
+
+func TestCSVSplitsNoCharacterOnATerminal(t *testing.T) {
+	text := strings.Repeat("東😀é", 30_000)
+
+	var tail screen
+	tailOf(t, &app{stdout: &tail, stderr: &tail}, tailLine(`"`+text+`"`), 2, "-o", "csv")
+	require.Equal(t, 2, strings.Count(tail.String(), text))
+
+	var list screen
+	f, _ := pagedLetters(t, []apitype.DeadLetter{{ID: "first", Reason: text}})
+	(&app{stdout: &list, stderr: &list}).run(t.Context(), []string{"dlq", "list", "-o", "csv", "--addr", f.URL})
+	require.Equal(t, 1, strings.Count(list.String(), text))
+}
+
+func TestPayloadsAreEscapedWhereverAWriteEnds(t *testing.T) {
+	const payload = "é東😀\u009b\u202e \xe6\x9d \x9b\n"
+
+	for size := 1; size <= len(payload); size++ {
+		var terminal screen
+		out := (&app{stdout: escaper{&terminal}}).payloadOut()
+		require.True(t, isTerminal(out))
+
+		for piece := range slices.Chunk([]byte(payload), size) {
+			n, err := out.Write(piece)
+			require.NoError(t, err)
+			require.Equal(t, len(piece), n)
+		}
+		require.Equal(t, `é東😀\u009b\u202e`+" \ufffd\ufffd \ufffd\n", terminal.String(), "writes of %d bytes", size)
 	}
 }
 
