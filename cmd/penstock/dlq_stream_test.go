@@ -93,7 +93,7 @@ func TestAStreamedListIsTheSameJSONAsAWholeOne(t *testing.T) {
 	}
 }
 
-func TestExportToAPipeShowsProgress(t *testing.T) {
+func TestExportToAFileShowsProgress(t *testing.T) {
 	f, _ := pagedLetters(t, threeLetters)
 	var out bytes.Buffer
 	var errs screen

@@ -89,10 +89,10 @@ func (r *countedReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// progressBeside returns the progress of a command that streams its rows to w. It is silent if they go to the terminal, where they
-// show the progress themselves and would be mixed up with its line.
+// progressBeside returns the progress of a command that streams its rows to w. It is silent unless w is a file. On a terminal the
+// rows show the progress themselves, and the other end of a pipe may be a pager or a filter that prints on the same terminal.
 func (a *app) progressBeside(w io.Writer) *progress {
-	if isTerminal(w) {
+	if isTerminal(w) || isPipe(w) {
 		return &progress{}
 	}
 	return a.progress()

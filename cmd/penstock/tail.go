@@ -106,13 +106,12 @@ func (a *app) tail(ctx context.Context, channel string, o client.TailOptions, li
 	return err
 }
 
-// tailProgress returns a line that is silent unless the command has an end and writes to a file. On a terminal the events show
-// the progress themselves, and the other end of a pipe may be a pager or a filter that prints on the same terminal.
+// tailProgress returns a line that is silent unless the command has an end and writes to a file.
 func (a *app) tailProgress(follow bool) *progress {
-	if follow || isTerminal(a.stdout) || isPipe(a.stdout) {
+	if follow {
 		return &progress{}
 	}
-	return a.progress()
+	return a.progressBeside(a.stdout)
 }
 
 // progressStepBytes is how much is read between two updates, because formatting the line costs as much as printing an event.
