@@ -33,7 +33,7 @@ type LookupRequest struct {
 	DeadLetterIDs []string `json:"dead_letter_ids,omitempty"`
 }
 
-// LookedUp is the response to a LookupRequest. It leaves out the ids that were not found.
+// LookedUp is the response to a LookupRequest. It leaves out the ids that were not found, unless their search is incomplete.
 type LookedUp struct {
 	Events []EventsWithID `json:"events"`
 	// SearchedBackTo is set if the scan of the log ran out of time. To look further, send it as Until with the ids that are left.

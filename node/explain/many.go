@@ -26,7 +26,8 @@ type ManyQuery struct {
 }
 
 // Many finds for each id the events that Event would, with one pass over the dedup table and at most one scan of the log. It
-// describes only what the replicated state knows, so a finished delivery is just "resolved". Ids without an event are left out.
+// describes only what the replicated state knows, so a finished delivery is just "resolved". Ids without an event are left out,
+// unless the scan had to skip a part of the log. They are then listed as incomplete, without events.
 //
 // nextUntil is 0 unless the scan has used its time. A query for the ids that are left then goes on from there.
 func (s *Service) Many(ctx context.Context, q ManyQuery) (out []apitype.EventsWithID, nextUntil int64, err error) {
@@ -34,7 +35,7 @@ func (s *Service) Many(ctx context.Context, q ManyQuery) (out []apitype.EventsWi
 		return em.ChannelIndex != q.ChannelIndex || (q.Emitter != "" && em.Emitter != q.Emitter)
 	})
 	add := func(id string, events []found, complete bool) {
-		described := apitype.EventsWithID{ID: id, Incomplete: !complete}
+		described := apitype.EventsWithID{ID: id, Events: []apitype.ExplainedEvent{}, Incomplete: !complete}
 		for _, f := range events {
 			described.Events = append(described.Events, s.describeState(ctx, id, f, emitters))
 		}
@@ -87,9 +88,15 @@ func (s *Service) Many(ctx context.Context, q ManyQuery) (out []apitype.EventsWi
 	}
 
 	if scan.progress == timeIsUp {
-		nextUntil = scan.nextUntil()
+		return out, scan.nextUntil(), nil
 	}
-	return out, nextUntil, nil
+
+	for _, id := range slices.Sorted(maps.Keys(old)) {
+		if byID[id] == nil && !scan.completeFor(id) {
+			add(id, nil, false)
+		}
+	}
+	return out, 0, nil
 }
 
 // candidatesInLogOrder yields each id once, with what the dedup table has under its hash. In the order of the log, a request
