@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -54,6 +55,9 @@ func (a channelAPI) lookUp(r *http.Request, in body[apitype.LookupRequest]) (api
 		return out, prob
 	}
 	events, nextUntil, err := a.deps.Explain.Many(ctx, explain.ManyQuery{ChannelIndex: ch.Index, Emitter: req.Emitter, IDs: req.EventIDs, Until: until})
+	if errors.Is(err, explain.ErrTooManyDeliveries) {
+		return out, badRequest(err.Error())
+	}
 	if err != nil {
 		return out, scanProblem(err)
 	}

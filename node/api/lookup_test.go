@@ -1,7 +1,9 @@
 package api
 
 import (
+	"encoding/json"
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -11,6 +13,8 @@ import (
 	"penstock/event"
 	"penstock/fsm/command"
 	"penstock/internal/delivery"
+	"penstock/internal/spec"
+	"penstock/node/internal/testbed"
 )
 
 func TestLookupFindsEventsAndDeadLetters(t *testing.T) {
@@ -32,4 +36,37 @@ func TestLookupFindsEventsAndDeadLetters(t *testing.T) {
 		s.call("POST", "/v1/lookup", invalid).problem(400, "bad-request")
 	}
 	s.call("POST", "/v1/lookup", `{"channel":"none","event_ids":["a"]}`).problem(404, "no-such-channel")
+}
+
+func TestLookupLimitsTheDeliveriesInItsResponse(t *testing.T) {
+	s, _ := hooked(t, func(c *spec.Channel) {
+		for i := 1; i < spec.MaxEmitters; i++ {
+			c.Emitters = append(c.Emitters, hook(fmt.Sprint("hook", i)))
+		}
+	})
+
+	request := apitype.LookupRequest{Channel: "orders"}
+	for i := range apitype.MaxLookupIDs {
+		request.EventIDs = append(request.EventIDs, fmt.Sprint("e", i))
+	}
+	body := func() string {
+		text, err := json.Marshal(request)
+		require.NoError(t, err)
+		return string(text)
+	}
+
+	s.Send("orders", request.EventIDs...)
+	require.Equal(t, http.StatusOK, s.call("POST", "/v1/lookup", body()).code, "one event for each id always fits")
+
+	sameID := testbed.Event("e0")
+	sameID.Source = "/other"
+	s.Commit(s.RequestOf("orders", sameID))
+	response := s.call("POST", "/v1/lookup", body())
+	require.Equal(t, http.StatusBadRequest, response.code)
+	require.Contains(t, string(response.body), "name an emitter")
+
+	var out apitype.LookedUp
+	request.Emitter = "billing"
+	s.call("POST", "/v1/lookup", body()).ok(&out)
+	require.Len(t, out.Events, apitype.MaxLookupIDs)
 }

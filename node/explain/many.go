@@ -3,6 +3,7 @@ package explain
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"iter"
 	"maps"
 	"math"
@@ -13,7 +14,14 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/limit/cores"
+	"penstock/internal/spec"
 )
+
+// maxManyDeliveries bounds the result of Many, in which ids, sources and emitters multiply. One event for each id always fits.
+const maxManyDeliveries = apitype.MaxLookupIDs * spec.MaxEmitters
+
+// ErrTooManyDeliveries means that the result of Many would be too large.
+var ErrTooManyDeliveries = fmt.Errorf("the events have more than %d deliveries; name an emitter, or ask for fewer ids", maxManyDeliveries)
 
 // ManyQuery selects events of one channel by the ids that their producers gave them.
 type ManyQuery struct {
@@ -34,12 +42,20 @@ func (s *Service) Many(ctx context.Context, q ManyQuery) (out []apitype.EventsWi
 	emitters := slices.DeleteFunc(s.machine.Emitters(), func(em fsm.EmitterInfo) bool {
 		return em.ChannelIndex != q.ChannelIndex || (q.Emitter != "" && em.Emitter != q.Emitter)
 	})
-	add := func(id string, events []found, complete bool) {
-		described := apitype.EventsWithID{ID: id, Events: []apitype.ExplainedEvent{}, Incomplete: !complete}
+
+	deliveries := 0
+	add := func(id string, events []found, complete bool) error {
+		deliveries += len(events) * len(emitters)
+		if deliveries > maxManyDeliveries {
+			return ErrTooManyDeliveries
+		}
+
+		described := apitype.EventsWithID{ID: id, Incomplete: !complete}
 		for _, f := range events {
 			described.Events = append(described.Events, s.describeState(ctx, id, f, emitters))
 		}
 		out = append(out, described)
+		return nil
 	}
 
 	old := map[string]bool{}
@@ -56,7 +72,9 @@ func (s *Service) Many(ctx context.Context, q ManyQuery) (out []apitype.EventsWi
 			old[id] = true
 			continue
 		}
-		add(id, events, complete)
+		if err := add(id, events, complete); err != nil {
+			return nil, 0, err
+		}
 	}
 	if len(old) == 0 {
 		return out, 0, nil
@@ -84,7 +102,9 @@ func (s *Service) Many(ctx context.Context, q ManyQuery) (out []apitype.EventsWi
 		if err := cores.Step(ctx); err != nil {
 			return nil, 0, err
 		}
-		add(id, byID[id], scan.completeFor(id))
+		if err := add(id, byID[id], scan.completeFor(id)); err != nil {
+			return nil, 0, err
+		}
 	}
 
 	if scan.progress == timeIsUp {
@@ -93,7 +113,7 @@ func (s *Service) Many(ctx context.Context, q ManyQuery) (out []apitype.EventsWi
 
 	for _, id := range slices.Sorted(maps.Keys(old)) {
 		if byID[id] == nil && !scan.completeFor(id) {
-			add(id, nil, false)
+			out = append(out, apitype.EventsWithID{ID: id, Events: []apitype.ExplainedEvent{}, Incomplete: true})
 		}
 	}
 	return out, 0, nil
