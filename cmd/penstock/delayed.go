@@ -56,41 +56,18 @@ func (a *app) delayedListCommand() *cobra.Command {
 	return c
 }
 
-// printDelayed prints each page as it arrives.
 func (a *app) printDelayed(ctx context.Context, c *client.Client, channel string, filter client.DelayedFilter) error {
-	// Request one event more than the limit, to find out whether the list is truncated.
 	limit := filter.Limit
-	if limit > 0 {
-		filter.Limit++
+	filter.Limit = oneMore(limit)
+
+	truncated, err := printPages(a, a.delayedPrinter(ctx, c), c.DelayedPages(ctx, channel, filter), limit)
+	if err != nil {
+		return err
 	}
-
-	bar := a.progressBeside(a.stdout)
-	defer bar.end()
-
-	out := a.delayedPrinter(ctx, c)
-	listed, truncated := 0, false
-	for events, err := range c.DelayedPages(ctx, channel, filter) {
-		if err != nil {
-			return err
-		}
-
-		truncated = limit > 0 && listed+len(events) > limit
-		if truncated {
-			events = events[:limit-listed]
-		}
-		if err := out.page(events); err != nil {
-			return err
-		}
-
-		listed += len(events)
-		bar.show(0, 0, "listed "+humanize.Count(listed, "event"))
-	}
-
-	bar.end()
 	if truncated {
-		defer a.warn([]string{fmt.Sprintf("these are the next %d; use --limit to see more", limit)})
+		a.warn([]string{fmt.Sprintf("these are the next %d; use --limit to see more", limit)})
 	}
-	return out.end(truncated)
+	return nil
 }
 
 var delayedColumns = []string{

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"iter"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -46,54 +47,36 @@ Rows are printed as they arrive, so a failure can leave a partial list.`,
 	return a.withStaleFlag(c)
 }
 
-// listLetters prints each page as it arrives, so its memory doesn't grow with the list.
 func (a *app) listLetters(ctx context.Context, c *client.Client, f client.DeadLetterFilter) error {
-	out := a.letterPrinter(ctx, c)
-	truncated, err := a.eachLetterPage(ctx, c, f, out.page)
+	limit := f.Limit
+	f.Limit = oneMore(limit)
+
+	truncated, err := printPages(a, a.letterPrinter(ctx, c), letterPages(ctx, c, f), limit)
 	if err != nil {
 		return err
 	}
-	if err := out.end(truncated); err != nil {
-		return err
-	}
-
 	if truncated {
-		a.warn([]string{fmt.Sprintf("--limit %d truncated the list; `penstock dlq` counts all", f.Limit)})
+		a.warn([]string{fmt.Sprintf("--limit %d truncated the list; `penstock dlq` counts all", limit)})
 	}
 	return nil
 }
 
-// eachLetterPage passes on the dead letters up to the filter's limit, in at least one page, and reports whether there are more.
-func (a *app) eachLetterPage(ctx context.Context, c *client.Client, f client.DeadLetterFilter, visit func([]apitype.DeadLetter) error) (truncated bool, err error) {
-	bar := a.progressBeside(a.stdout)
-	defer bar.end()
+// letterPages yields the dead letters up to the filter's limit, in at least one page.
+func letterPages(ctx context.Context, c *client.Client, f client.DeadLetterFilter) iter.Seq2[[]apitype.DeadLetter, error] {
+	return func(yield func([]apitype.DeadLetter, error) bool) {
+		for after := ""; ; {
+			page, err := retryWhileScanning(ctx, func() (apitype.DeadLetterPage, error) { return c.DeadLetterPage(ctx, f, after) })
+			if !yield(page.DeadLetters, err) || err != nil || page.Next == "" {
+				return
+			}
 
-	limit, listed, after := f.Limit, 0, ""
-	for {
-		// One more than the limit tells whether the list is complete.
-		if limit > 0 {
-			f.Limit = limit - listed + 1
+			after = page.Next
+			if f.Limit > 0 {
+				if f.Limit -= len(page.DeadLetters); f.Limit <= 0 {
+					return
+				}
+			}
 		}
-		page, err := retryWhileScanning(ctx, func() (apitype.DeadLetterPage, error) { return c.DeadLetterPage(ctx, f, after) })
-		if err != nil {
-			return false, err
-		}
-
-		letters := page.DeadLetters
-		truncated = limit > 0 && listed+len(letters) > limit
-		if truncated {
-			letters = letters[:limit-listed]
-		}
-		if err := visit(letters); err != nil {
-			return false, err
-		}
-		if truncated || page.Next == "" {
-			return truncated, nil
-		}
-
-		listed += len(letters)
-		after = page.Next
-		bar.show(0, 0, "listed "+humanize.Count(listed, "row"))
 	}
 }
 

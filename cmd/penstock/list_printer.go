@@ -6,6 +6,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"iter"
+
+	"penstock/internal/humanize"
 )
 
 // listPrinter prints a long list page by page, in one of the output formats.
@@ -13,6 +16,45 @@ type listPrinter[T any] interface {
 	page([]T) error
 	// end is called only if the list has not failed.
 	end(truncated bool) error
+}
+
+// printPages prints each page as it arrives, so its memory doesn't grow with the list. It stops after limit rows, unless that
+// is 0, and reports whether there were more. For that, the pages must have been requested with oneMore(limit).
+func printPages[T any](a *app, out listPrinter[T], pages iter.Seq2[[]T, error], limit int) (truncated bool, _ error) {
+	bar := a.progressBeside(a.stdout)
+	defer bar.end()
+
+	listed := 0
+	for rows, err := range pages {
+		if err != nil {
+			return false, err
+		}
+
+		truncated = limit > 0 && listed+len(rows) > limit
+		if truncated {
+			rows = rows[:limit-listed]
+		}
+		if err := out.page(rows); err != nil {
+			return false, err
+		}
+		if truncated {
+			break
+		}
+
+		listed += len(rows)
+		bar.show(0, 0, "listed "+humanize.Count(listed, "row"))
+	}
+
+	bar.end()
+	return truncated, out.end(truncated)
+}
+
+// oneMore returns the limit to request, because only a row beyond the user's limit shows that a list is truncated.
+func oneMore(limit int) int {
+	if limit == 0 {
+		return 0
+	}
+	return limit + 1
 }
 
 // listAsJSON prints one object, laid out as app.print would. After a failure it stays open, so that no program takes a part of
