@@ -9,7 +9,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client/apitype"
+	"penstock/event"
+	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/spec"
 	"penstock/node/internal/testbed"
 	"penstock/node/storage/logread"
@@ -85,4 +88,39 @@ func TestManyGoesOnWhereItsScanHasStopped(t *testing.T) {
 			require.Less(t, nextUntil, until)
 		}
 	})
+}
+
+func TestManyNamesTheParkedBatchOfEachOfItsEvents(t *testing.T) {
+	for _, window := range []time.Duration{0, time.Hour} {
+		s, em := hooked(t, func(c *spec.Channel) {
+			c.Dedup.Window = spec.Duration(window)
+			c.Order = spec.OrderTotal
+			c.Emitters[0].Batch = spec.Batch{Events: 2, Linger: spec.Duration(time.Minute)}
+		})
+		sent := s.Send("orders", "head", "member", "behind", "behind too")
+
+		failure := failed(1, s.Now(), delivery.ClassTransient)
+		failure.Last = 2
+		failure.Wait = command.Wait{Head: event.Position{Index: sent.Index}, Parked: true}
+		require.Equal(t, command.OK, s.Report(em, failure))
+		batch, _ := s.Machine.StuckAt(em.EmitterRef, 1)
+		require.Equal(t, fsm.StateParked, batch.State)
+
+		all, _, err := s.service.Many(t.Context(), ManyQuery{ChannelIndex: em.ChannelIndex, IDs: []string{"member", "behind", "head"}})
+		require.NoError(t, err)
+
+		got := map[string]apitype.Delivery{}
+		for _, found := range all {
+			got[found.ID] = found.Events[0].Deliveries[0]
+		}
+		require.Len(t, got, 3)
+
+		for _, id := range []string{"head", "member"} {
+			require.True(t, got[id].Parked, id)
+			require.Equal(t, batch.ID, got[id].DeadLetterID, id)
+			require.EqualValues(t, 2, got[id].StuckEvents, id)
+		}
+		require.False(t, got["behind"].Parked)
+		require.Empty(t, got["behind"].DeadLetterID, "an event that only waits behind the batch can't be replayed with it")
+	}
 }
