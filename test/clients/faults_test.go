@@ -78,7 +78,7 @@ func (s *saboteur) serve(w http.ResponseWriter, r *http.Request, node string) {
 	case cutRequest:
 		if conn, err := net.Dial("tcp", node); err == nil {
 			fmt.Fprintf(conn, "POST %s HTTP/1.1\r\nHost: %s\r\nContent-Type: %s\r\nContent-Length: %d\r\n\r\n%s",
-				r.RequestURI, node, r.Header.Get("Content-Type"), len(body), body[:rand.N(len(body))])
+				r.RequestURI, node, r.Header.Get("Content-Type"), len(body), cutShort(body))
 			_ = conn.Close()
 		}
 		panic(http.ErrAbortHandler)
@@ -98,7 +98,7 @@ func (s *saboteur) serve(w http.ResponseWriter, r *http.Request, node string) {
 	w.Header().Set("Content-Length", strconv.Itoa(len(response)))
 	w.WriteHeader(resp.StatusCode)
 	if fault == cutResponse {
-		response = response[:rand.N(len(response))]
+		response = cutShort(response)
 	}
 	_, _ = w.Write(response)
 }
@@ -233,4 +233,12 @@ func (w *writer) check(c *cluster) {
 	live := w.liveMiB()
 	w.t.Logf("%s: %v, %d stored; live memory %d MiB after the first round, %d MiB at the end", w.channel, counts, len(positions), w.liveBefore, live)
 	require.Less(w.t, live, w.liveBefore+16, w.channel)
+}
+
+// cutShort returns a random prefix that lacks at least the last byte, if there is one.
+func cutShort(body []byte) []byte {
+	if len(body) == 0 {
+		return body
+	}
+	return body[:rand.N(len(body))]
 }
