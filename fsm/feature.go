@@ -159,6 +159,9 @@ func (m *Machine) HashesKeys() bool { return m.Feature() >= secondLevel }
 // may write them.
 func (m *Machine) RecordsParked() bool { return m.Feature() >= secondLevel }
 
+// RespondsInBinary reports whether every node can send lists of delayed batches and records of dead letters without JSON.
+func (m *Machine) RespondsInBinary() bool { return m.Feature() >= secondLevel }
+
 // AdmitsByPrefix reports whether every node reads order.* in a channel's own types as a prefix.
 func (m *Machine) AdmitsByPrefix() bool { return m.Feature() >= secondLevel }
 
