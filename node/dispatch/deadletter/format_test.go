@@ -3,6 +3,8 @@ package deadletter
 import (
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"penstock/internal/testkit/frozen"
 )
 
@@ -13,4 +15,14 @@ func TestCallsBetweenNodesKeepTheirFields(t *testing.T) {
 		replayMethod.Messages(),
 	)
 	frozen.JSON(t, "testdata/format/hand-over.txt", handOverMethod.Messages())
+}
+
+func TestRecordsKeepTheirBinaryFormat(t *testing.T) {
+	want := records{IDs: []string{"a", "b"}, Lines: []byte("first line\nsecond line\n"), More: true}
+	fixture := frozen.Equal(t, "testdata/format/records", want.Encode())
+
+	var got records
+	require.NoError(t, got.Decode(fixture))
+	require.Equal(t, want, got)
+	require.Error(t, got.Decode(fixture[1:]))
 }

@@ -20,6 +20,7 @@ import (
 	"penstock/internal/spec"
 	"penstock/internal/untrusted"
 	"penstock/internal/vfs/memfs"
+	"penstock/node/dispatch/bulk"
 	"penstock/node/internal/testbed"
 	"penstock/node/storage/logread"
 )
@@ -296,7 +297,7 @@ func TestParkedEventsHaveRecordsFromTheSecondLevelUntilTheyAreResolved(t *testin
 	require.True(t, attemptsIn(v.Machine, v.volume("n1"), batch.ID)[0].Rebuilt)
 
 	var exported bytes.Buffer
-	recordsMethod.Handle(v.Bed, v.nodes["n1"].recordsHere)
+	bulk.Handle(v.Bed, recordsMethod, v.nodes["n1"].recordsHere)
 	n, err := v.nodes["n1"].ExportMatches(t.Context(), &exported, "n1", "c", []Match{{FailedDelivery: batch}})
 	require.NoError(t, err)
 	require.Equal(t, 3, n)

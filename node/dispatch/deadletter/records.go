@@ -1,7 +1,9 @@
 package deadletter
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"slices"
@@ -12,6 +14,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/delivery"
 	"penstock/internal/limit/cores"
+	"penstock/node/dispatch/bulk"
 	"penstock/node/storage/logread"
 )
 
@@ -22,7 +25,11 @@ type recordsRequest struct {
 	// Channel, unless empty, is the only one whose records are returned. Package peerauth checks it against the caller's role.
 	Channel string   `json:"channel"`
 	IDs     []string `json:"ids"`
+	Binary  bool     `json:"binary,omitempty"`
 }
+
+// WantsBinary implements bulk.Request.
+func (q recordsRequest) WantsBinary() bool { return q.Binary }
 
 const (
 	// recordsBytes is the size at which a response is cut off. Its last record may exceed the limit.
@@ -39,6 +46,20 @@ type records struct {
 	Lines []byte   `json:"lines"`
 	// More means that the response was cut off, even if erasing responses has then made it shorter than recordsBytes.
 	More bool `json:"more,omitempty"`
+}
+
+// Encode implements bulk.Response. The first line is the JSON of everything but Lines, which follow as they are.
+func (r *records) Encode() []byte {
+	head, _ := json.Marshal(records{IDs: r.IDs, More: r.More}) // Strings can always be encoded.
+	return slices.Concat(head, []byte{'\n'}, r.Lines)
+}
+
+// Decode implements bulk.Response.
+func (r *records) Decode(data []byte) error {
+	head, lines, _ := bytes.Cut(data, []byte{'\n'})
+	err := json.Unmarshal(head, r)
+	r.Lines = lines
+	return err
 }
 
 func (s *Service) eventsOf(ctx context.Context, d *fsm.FailedDelivery, cursor *logread.Cursor) ([]fsm.FailedDelivery, error) {
@@ -95,7 +116,9 @@ func (s *Service) recordsOf(ctx context.Context, owner string, q recordsRequest)
 
 	ctx, cancel := context.WithTimeout(ctx, recordsTimeout)
 	defer cancel()
-	return recordsMethod.Call(ctx, s.deps.Cluster, owner, q)
+
+	q.Binary = s.deps.Machine.RespondsInBinary()
+	return bulk.Call(ctx, s.deps.Cluster, owner, recordsMethod, q)
 }
 
 func (s *Service) recordsHere(ctx context.Context, q recordsRequest) (records, error) {

@@ -17,6 +17,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/humanize"
 	"penstock/node/audit"
+	"penstock/node/dispatch/bulk"
 	"penstock/node/dispatch/pending"
 	"penstock/node/dispatch/routing"
 	"penstock/node/ingest/intake"
@@ -70,7 +71,7 @@ func New(deps Deps) *Service {
 
 	replayMethod.Handle(deps.Cluster, s.replayHere)
 	attemptsMethod.Handle(deps.Cluster, s.attemptsHere)
-	recordsMethod.Handle(deps.Cluster, s.recordsHere)
+	bulk.Handle(deps.Cluster, recordsMethod, s.recordsHere)
 	handOverMethod.Handle(deps.Cluster, s.takeOver)
 	return s
 }

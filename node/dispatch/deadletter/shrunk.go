@@ -16,6 +16,10 @@ func forgetIfShrunk(m *fsm.Machine, r *dlq.Record) bool {
 
 // forgetShrunkIn is forgetIfShrunk for the lines of a volume. It parses only those of parked events.
 func forgetShrunkIn(m *fsm.Machine, lines []byte) ([]byte, error) {
+	if !bytes.Contains(lines, []byte(dlq.Parked)) {
+		return lines, nil
+	}
+
 	out := make([]byte, 0, len(lines))
 	for line := range bytes.Lines(lines) {
 		if dlq.StateOfLine(line) != dlq.Parked {
