@@ -52,7 +52,7 @@ func (n *fieldNames) look(e *event.Event) {
 	}
 
 	n.sampling = n.report.Compared <= sampledEvents
-	if !n.sampling && !mayContain(text, n.lastName) {
+	if !n.sampling && !hasEscape(text) && !bytes.Contains(text, n.lastName) {
 		return
 	}
 

@@ -113,29 +113,59 @@ type Field struct {
 // matches scans the event's JSON without decoding it, and only if the text may have the value.
 func (f Field) matches(e *event.Event) bool {
 	text, err := fields.JSON(e)
-	if err != nil || !mayContain(text, []byte(trimFraction(f.Value))) {
+	if err != nil {
 		return false
 	}
 
+	// The data may have a member that is named data too.
 	rest, hasPrefix := pathBelow([]byte("data"), f.Path)
-	if !hasPrefix {
-		return f.foundIn(text, f.Path)
-	}
-
-	// The data may have a member with that name too.
-	return f.foundIn(text, rest) || (mayContain(text, []byte(`"data`)) && f.foundIn(text, f.Path))
-}
-
-// mayContain reports whether JSON text has the part, or has an escape, with which the part could be spelled differently.
-func mayContain(text, part []byte) bool {
-	return bytes.IndexByte(text, '\\') >= 0 || bytes.Contains(text, part)
+	return (hasPrefix && f.foundIn(text, rest)) || f.foundIn(text, f.Path)
 }
 
 func (f Field) foundIn(text []byte, path string) bool {
+	if !f.mayBeIn(text, path) {
+		return false
+	}
+
 	s := jsonscan.Scanner{Text: text}
 	found, _ := f.foundAt(&s, s.Space(0), jsonscan.DecoderDepth, path)
 	return found && s.Err == nil
 }
+
+// mayBeIn rules out most texts much faster than a scan. A short value such as 7 is in nearly all of them, so it looks for the
+// value behind the path's last name, at any depth.
+func (f Field) mayBeIn(text []byte, path string) bool {
+	if hasEscape(text) {
+		return true
+	}
+
+	value := []byte(trimFraction(f.Value))
+	if !bytes.Contains(text, value) {
+		return false
+	}
+
+	name := []byte(path[strings.LastIndexByte(path, '.')+1:])
+	if len(name) == 0 {
+		return true
+	}
+
+	for {
+		var found bool
+		if _, text, found = bytes.Cut(text, name); !found {
+			return false
+		}
+
+		// If the name is in a key, its member follows the next quote. Any item of a list may match.
+		_, text, _ = bytes.Cut(text, []byte{'"'})
+		member := bytes.TrimLeft(text, ": \t\r\n")
+		if bytes.HasPrefix(member, []byte{'['}) || bytes.HasPrefix(bytes.TrimPrefix(member, []byte{'"'}), value) {
+			return true
+		}
+	}
+}
+
+// hasEscape reports whether JSON text may spell a name or a value in another way than the plain one.
+func hasEscape(text []byte) bool { return bytes.IndexByte(text, '\\') >= 0 }
 
 // foundAt follows the rest of the path into the value at an index, and returns the index after that value.
 func (f Field) foundAt(s *jsonscan.Scanner, at, depth int, path string) (found bool, end int) {
