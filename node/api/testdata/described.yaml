@@ -352,7 +352,8 @@ operations:
     summary: List the events that are not due, the next one first
     statuses: [409]
     parameters:
-      query after: {description: The field next of the previous page., pattern: '^[0-9]{1,18}\.[0-9]{1,18}\.[0-9]{1,18}$'}
+      query after: {description: The field next of the previous page., pattern: '^[0-9]{1,19}(\.[0-9]{1,19}){2,4}$'}
+      query limit: {description: The most events in a page., type: integer, minimum: 1, maximum: 20000}
       query since: {description: "Only events accepted since this time, or since this long ago.", example: 2h}
       query until: {description: "Only events accepted until this time, or until this long ago.", example: 1h}
   POST /v1/delayed/{id}/send:
