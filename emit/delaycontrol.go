@@ -21,7 +21,10 @@ type DelayedBatch struct {
 
 // Compare orders batches by their time, then by age.
 func (b DelayedBatch) Compare(o DelayedBatch) int {
-	return cmp.Or(cmp.Compare(b.Due, o.Due), cmp.Compare(b.Last, o.Last))
+	if b.Due != o.Due {
+		return cmp.Compare(b.Due, o.Due)
+	}
+	return cmp.Compare(b.Last, o.Last)
 }
 
 // Delayed returns up to limit batches that are not yet due, starting after the given cursor. Only Due and Last need to be

@@ -35,11 +35,8 @@ func (a delayedAPI) list(r *http.Request) (apitype.DelayedPage, *problem) {
 	defer cancel()
 
 	query := r.URL.Query()
-	selection, badSelector := a.selectionOf(apitype.PendingSelector{
-		Type:  query.Get("type"),
-		Since: query.Get("since"),
-		Until: query.Get("until"),
-	})
+	selector := apitype.PendingSelector{Type: query.Get("type"), Since: query.Get("since"), Until: query.Get("until")}
+	selection, badSelector := a.selectionOf(selector)
 	q, badCursor := listQueryOf(query.Get("after"))
 	limit, badLimit := numberOf(r, "limit", pending.MaxPage, 1, pending.MaxPage)
 	if prob := cmp.Or(badSelector, badCursor, badLimit); prob != nil {
@@ -60,6 +57,7 @@ func (a delayedAPI) list(r *http.Request) (apitype.DelayedPage, *problem) {
 	}
 
 	q.Selection, q.Limit = selection, limit
+	q.Scope = fmt.Sprintf("%d %q %#v", ch.Index, query.Get("emitter"), selector)
 	page, err := a.deps.Pending.List(ctx, emitters, q)
 	if errors.Is(err, pending.ErrPaused) && a.deps.Machine.Held() {
 		return apitype.DelayedPage{}, newProblem(http.StatusConflict, apitype.KindConflict, "not listed",
@@ -103,9 +101,10 @@ func (a *backend) selectionOf(in apitype.PendingSelector) (pending.Selection, *p
 	}, prob
 }
 
-// listCursorFormat has a place and the size of the next window, which a node of 0.3.0 neither writes nor reads.
+// listCursorFormat has a place, followed by the size of the next window and the id of the list. A node of 0.3.0 writes and reads
+// only the place.
 const (
-	listCursorFormat = "%d.%d.%d.%d"
+	listCursorFormat = "%d.%d.%d.%d.%d"
 	placeFields      = 3
 )
 
@@ -114,7 +113,7 @@ func listQueryOf(cursor string) (q pending.Query, _ *problem) {
 		return q, nil
 	}
 
-	fields, _ := fmt.Sscanf(cursor, listCursorFormat, &q.After.Due, &q.After.EmitterIndex, &q.After.Seq, &q.Window)
+	fields, _ := fmt.Sscanf(cursor, listCursorFormat, &q.After.Due, &q.After.EmitterIndex, &q.After.Seq, &q.Window, &q.ListID)
 	if fields < placeFields || q.Window < 0 {
 		return q, badRequest(fmt.Sprintf("after %.64q: want the value of next from the previous page", cursor))
 	}
@@ -124,7 +123,7 @@ func listQueryOf(cursor string) (q pending.Query, _ *problem) {
 func (a delayedAPI) delayedPageOf(ch fsm.ChannelInfo, page pending.Page) apitype.DelayedPage {
 	out := apitype.DelayedPage{Events: []apitype.DelayedEvent{}}
 	if next := page.Next; next != nil {
-		out.Next = fmt.Sprintf(listCursorFormat, next.After.Due, next.After.EmitterIndex, next.After.Seq, next.Window)
+		out.Next = fmt.Sprintf(listCursorFormat, next.After.Due, next.After.EmitterIndex, next.After.Seq, next.Window, next.ListID)
 	}
 
 	calendar := a.deps.Machine.Calendar()

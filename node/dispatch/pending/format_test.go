@@ -3,6 +3,8 @@ package pending
 import (
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"penstock/internal/testkit/frozen"
 )
 
@@ -18,4 +20,14 @@ func TestCallsBetweenNodesKeepTheirFields(t *testing.T) {
 		sendMethod.Messages(),
 		testMethod.Messages(),
 	)
+}
+
+func TestDelayedBatchesKeepTheirBinaryFormat(t *testing.T) {
+	want := delayedBatches{{Due: 1_800_000_000_000_000_001, First: 2, Last: 3}, {Due: -4, First: 1 << 40, Last: 1 << 41}}
+	fixture := frozen.Equal(t, "testdata/format/delayed-batches", want.Encode())
+
+	var got delayedBatches
+	require.NoError(t, got.Decode(fixture))
+	require.Equal(t, want, got)
+	require.Error(t, got.Decode(fixture[1:]))
 }

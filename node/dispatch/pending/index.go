@@ -116,10 +116,13 @@ func (all *indexes) keepOnly(wanted map[delivery.EmitterRef]bool) {
 	})
 }
 
-// Run keeps the indexes up to date until ctx ends, so that a lookup has to read only the latest events.
+// Run keeps the indexes up to date until ctx ends, so that a lookup has to read only the latest events. It also frees
+// the windows of abandoned lists.
 func (s *Service) Run(ctx context.Context) {
 	failures := loop.Failures{Log: s.deps.Logger, Action: "index the pending events, which producers need to cancel them"}
 	for range loop.Changes(ctx, indexInterval, time.Minute, s.deps.Machine.Changed) {
+		s.windows.expire()
+
 		for behind := true; behind && ctx.Err() == nil; {
 			var err error
 			behind, err = s.updateIndexes(ctx)

@@ -3,9 +3,11 @@ package pending
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -15,11 +17,12 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/delivery"
+	"penstock/node/dispatch/bulk"
 )
 
 // Events that are due one after the other may be anywhere in the log, and reading one costs as much as its whole request. So a
-// page takes a window, which is a stretch of the list, and reads it in the order of the log. Each page sizes the next window so
-// that it will probably fill a page.
+// list takes a window, which is a stretch of it, and reads that in the order of the log. A large window costs a pass over the log,
+// which can take several requests and fill several pages, so the node keeps it between them.
 const (
 	// MaxPage is the most events on one page of a list.
 	MaxPage = 20_000
@@ -28,9 +31,11 @@ const (
 
 	// firstWindow is small, so that the beginning of a list comes at once.
 	firstWindow = 1000
-	maxWindow   = 1 << 18
-	// windowShrink divides a window that could not be read in time.
-	windowShrink = 8
+
+	// maxGap is the furthest that the next event of a window may be for a read to go on to it, which is cheaper than a new read.
+	maxGap = 16
+	// eventsPerRead limits the events of a window that one read is planned for.
+	eventsPerRead = 64
 
 	// batchesPerCall limits how long a list keeps an emitter's owner from its deliveries. An owner of 0.3.0 returns at most
 	// minBatchesPerCall, however many it is asked for.
@@ -48,7 +53,10 @@ type Cursor struct {
 }
 
 func (c Cursor) compare(other Cursor) int {
-	return cmp.Or(cmp.Compare(c.Due, other.Due), cmp.Compare(c.EmitterIndex, other.EmitterIndex), cmp.Compare(c.Seq, other.Seq))
+	if c.Due != other.Due {
+		return cmp.Compare(c.Due, other.Due)
+	}
+	return cmp.Or(cmp.Compare(c.EmitterIndex, other.EmitterIndex), cmp.Compare(c.Seq, other.Seq))
 }
 
 // Delayed is a pending event that is not due. Its times are the cluster's.
@@ -65,10 +73,14 @@ type Delayed struct {
 type Query struct {
 	Selection Selection
 	Limit     int // the most events to return
+	// Scope is the same for two queries only if they are for the same emitters and selectors. Selection can't tell, because a time
+	// such as "2h ago" moves from page to page.
+	Scope string
 
 	// These come from the Next of the previous page, and are zero for the first.
 	After  Cursor
-	Window int // the number of events to examine
+	Window int    // the number of events to examine, unless the node has kept a window
+	ListID uint32 // tells the list from others with the same scope, whose windows may be older than it
 }
 
 // Page is a part of the list of delayed events. It may have few events or none, although more follow.
@@ -79,54 +91,67 @@ type Page struct {
 
 // List returns the next selected events of one channel's emitters.
 func (s *Service) List(ctx context.Context, emitters []fsm.EmitterInfo, q Query) (Page, error) {
-	size := min(cmp.Or(q.Window, min(q.Limit, firstWindow)), maxWindow)
-	if q.Selection == (Selection{}) {
-		size = min(size, q.Limit)
-	}
-
-	// A quarter of the time is for asking the owners, and another for reading. The rest allows for a step that overruns.
+	// A quarter of the time is for asking the owners, and reading ends at half. The rest allows for a step that overruns.
 	began, quarter := time.Now(), peer.TimeLeft(ctx)/4
 
-	w, goesOn, err := s.windowAfter(ctx, emitters, q.After, size, began.Add(quarter))
-	if err != nil {
-		return Page{}, err
+	for q.ListID == 0 {
+		q.ListID = rand.Uint32()
 	}
-	w.limit = q.Limit
-	size = len(w.places)
+	key := listKey{scope: q.Scope, id: q.ListID}
 
-	// A single event is always read, so that a list ends however slow the disk is.
-	inTime := func() bool { return size == 1 || time.Since(began) < 2*quarter }
-
-	for i := range emitters {
-		if err := s.readWindow(ctx, &emitters[i], &w, q.Selection, inTime); err != nil {
-			return Page{}, listError(&emitters[i], err)
+	w := s.windows.take(key)
+	if w == nil || !w.continuesAt(q.After) {
+		var err error
+		if w, err = s.windowAfter(ctx, emitters, q.After, q.windowSize(), began.Add(quarter)); err != nil {
+			return Page{}, err
 		}
 	}
-	w.trim()
 
-	page := Page{Events: w.found}
-	if len(w.places) == size && !goesOn {
-		return page, nil
+	for i := range emitters {
+		done, err := s.readWindow(ctx, &emitters[i], w, q.Selection, began.Add(2*quarter))
+		if err != nil {
+			return Page{}, listError(&emitters[i], err)
+		}
+		if !done {
+			// Any unread event may be the next one, so this page stays empty.
+			return Page{Next: &q}, s.windows.keep(key, w)
+		}
+	}
+	w.finish()
+
+	// An event may have been cancelled or sent since an earlier request read it.
+	events, rest := w.page(q.After, q.Limit, func(id ID) bool {
+		_, pending := s.deps.Machine.PendingRange(id.Ref, id.Seq, id.Seq)
+		return pending
+	})
+	if !rest && !w.goesOn {
+		return Page{Events: events}, nil
 	}
 
-	// A larger window after a slow one would probably be cut off, and then has little to show for its time.
-	q.Window = w.nextSize(size)
-	if time.Since(began) > quarter {
-		q.Window = min(q.Window, size)
+	q.After, q.Window = w.last, w.nextSize(q.Limit)
+	if rest {
+		q.After = events[len(events)-1].place()
+		_ = s.windows.keep(key, w) // Without room for it, the next page reads its events again.
 	}
-	if len(w.places) > 0 {
-		q.After = w.places[len(w.places)-1]
+	return Page{Events: events, Next: &q}, nil
+}
+
+func (q Query) windowSize() int {
+	size := cmp.Or(q.Window, min(q.Limit, firstWindow))
+	if q.Selection == (Selection{}) {
+		return min(size, maxFound)
 	}
-	page.Next = &q
-	return page, nil
+	return min(size, maxWindow)
 }
 
 func listError(e *fsm.EmitterInfo, err error) error {
 	return fmt.Errorf("list the delayed events of %s/%s: %w", e.Channel, e.Emitter, err)
 }
 
-// windowAfter returns a window of up to size events that follow a cursor, and whether the list goes on after them.
-func (s *Service) windowAfter(ctx context.Context, emitters []fsm.EmitterInfo, after Cursor, size int, stopAt time.Time) (w window, goesOn bool, _ error) {
+// windowAfter returns an unread window of up to size events that follow a cursor.
+func (s *Service) windowAfter(ctx context.Context, emitters []fsm.EmitterInfo, after Cursor, size int, stopAt time.Time) (*window, error) {
+	var places []Cursor
+	goesOn := false
 	for i := range emitters {
 		e := &emitters[i]
 		if e.Pending == 0 || !e.Spec.MayHaveDelayed() {
@@ -136,7 +161,7 @@ func (s *Service) windowAfter(ctx context.Context, emitters []fsm.EmitterInfo, a
 		// Ask for one event more than needed, to learn whether the list goes on.
 		own, late, err := s.placesOf(ctx, e, after, size+1, stopAt)
 		if err != nil {
-			return w, false, listError(e, err)
+			return nil, listError(e, err)
 		}
 
 		// The window must not reach beyond the places that are known of this emitter.
@@ -144,47 +169,67 @@ func (s *Service) windowAfter(ctx context.Context, emitters []fsm.EmitterInfo, a
 			size, goesOn = min(size, len(own)), true
 		}
 
-		w.places = append(w.places, own...)
-		slices.SortFunc(w.places, Cursor.compare)
-		if len(w.places) > size {
-			w.places, goesOn = w.places[:size], true
+		places = append(places, own...)
+		slices.SortFunc(places, Cursor.compare)
+		if len(places) > size {
+			places, goesOn = places[:size], true
 		}
 	}
-	return w, goesOn, nil
+	return newWindow(after, places, goesOn), nil
 }
 
-// readWindow reads one emitter's events of a window, in the order of the log.
-func (s *Service) readWindow(ctx context.Context, e *fsm.EmitterInfo, w *window, selection Selection, inTime func() bool) error {
-	unread := slices.DeleteFunc(slices.Clone(w.places), func(p Cursor) bool { return p.EmitterIndex != e.EmitterIndex })
-	slices.SortFunc(unread, func(a, b Cursor) int { return cmp.Compare(a.Seq, b.Seq) })
+// readWindow reads one emitter's unread events of a window, in the order of the log, and reports whether none is left. It reads
+// at least one, so that a list ends however slow the disk is.
+func (s *Service) readWindow(ctx context.Context, e *fsm.EmitterInfo, w *window, selection Selection, stopAt time.Time) (done bool, _ error) {
+	unread := w.unread[e.EmitterIndex]
+	if len(unread) == 0 {
+		return true, nil
+	}
 
-	// nextRun leaves the event that it returns at the front of unread.
+	skipTo := func(seq uint64) {
+		for len(unread) > 0 && (unread[0].Seq < seq || !w.has(unread[0])) {
+			unread = unread[1:]
+		}
+	}
+
 	nextRun := func(ref delivery.EmitterRef, first, last uint64) (fsm.Batch, bool) {
-		for ; len(unread) > 0 && unread[0].Seq <= last; unread = unread[1:] {
-			place := unread[0]
-			if place.Seq < first || !w.has(place) {
-				continue
-			}
-			if run, ok := s.deps.Machine.PendingRange(ref, place.Seq, place.Seq); ok {
+		for skipTo(first); len(unread) > 0 && unread[0].Seq <= last; {
+			end := min(endOfRead(unread), last)
+			if run, ok := s.deps.Machine.PendingRange(ref, unread[0].Seq, end); ok {
 				return run, true
 			}
+			skipTo(end + 1)
 		}
 		return fsm.Batch{}, false
 	}
 
 	_, err := s.visitRuns(ctx, e, nextRun, 1, math.MaxUint64-1, func(d *emit.Delivery, invalid bool) bool {
+		if skipTo(d.Seq); len(unread) == 0 || unread[0].Seq != d.Seq {
+			return true
+		}
+
+		w.examined++
 		if !invalid && selection.selects(d) {
 			w.add(describe(e, d, unread[0].Due))
 		}
 		unread = unread[1:]
-		return inTime()
+		return time.Now().Before(stopAt)
 	})
 
-	if len(unread) > 0 {
-		w.late = true
-		w.endBefore(slices.MinFunc(unread, Cursor.compare))
+	w.unread[e.EmitterIndex] = unread
+	return len(unread) == 0, err
+}
+
+// endOfRead returns the sequence number up to which to read at once, from the first of some places in the order of the log.
+func endOfRead(places []Cursor) uint64 {
+	end := places[0].Seq
+	for _, next := range places[1:min(len(places), eventsPerRead)] {
+		if next.Seq-end > maxGap {
+			break
+		}
+		end = next.Seq
 	}
-	return err
+	return end
 }
 
 func (d Delayed) place() Cursor {
@@ -214,9 +259,16 @@ func (s *Service) placesOf(ctx context.Context, e *fsm.EmitterInfo, after Cursor
 	if e.Paused && e.Spec.Queue == nil {
 		return nil, false, ErrPaused
 	}
+	if e.Owner == "" {
+		return nil, false, ErrNoOwner
+	}
 
 	// Among events with the cursor's time, those of earlier emitters are all done, and those of later ones all remain.
-	request := listRequest{Ref: e.EmitterRef, After: emit.DelayedBatch{Due: after.Due, Last: after.Seq}}
+	request := listRequest{
+		Ref:    e.EmitterRef,
+		After:  emit.DelayedBatch{Due: after.Due, Last: after.Seq},
+		Binary: s.deps.Machine.RespondsInBinary(),
+	}
 	switch {
 	case e.EmitterIndex < after.EmitterIndex:
 		request.After.Last = math.MaxUint64
@@ -230,7 +282,7 @@ func (s *Service) placesOf(ctx context.Context, e *fsm.EmitterInfo, after Cursor
 		}
 
 		request.Limit = min(limit-len(places), batchesPerCall)
-		batches, err := askOwner(ctx, s, e, listMethod, request)
+		batches, err := bulk.Call(ctx, s.deps.Cluster, e.Owner, listMethod, request)
 		if err != nil {
 			return nil, false, err
 		}
@@ -252,15 +304,52 @@ func (s *Service) placesOf(ctx context.Context, e *fsm.EmitterInfo, after Cursor
 	return places, false, nil
 }
 
-const listMethod peer.Method[listRequest, []emit.DelayedBatch] = "delayed.list"
+const listMethod peer.Method[listRequest, delayedBatches] = "delayed.list"
 
 type listRequest struct {
-	Ref   delivery.EmitterRef `json:"ref"`
-	After emit.DelayedBatch   `json:"after"`
-	Limit int                 `json:"limit"`
+	Ref    delivery.EmitterRef `json:"ref"`
+	After  emit.DelayedBatch   `json:"after"`
+	Limit  int                 `json:"limit"`
+	Binary bool                `json:"binary,omitempty"`
 }
 
-func (s *Service) listHere(ctx context.Context, q listRequest) ([]emit.DelayedBatch, error) {
+// WantsBinary implements bulk.Request.
+func (q listRequest) WantsBinary() bool { return q.Binary }
+
+type delayedBatches []emit.DelayedBatch
+
+// batchBytes is the size of a batch in binary: Due, First and Last, each little-endian.
+const batchBytes = 24
+
+// Encode implements bulk.Response.
+func (all *delayedBatches) Encode() []byte {
+	data := make([]byte, 0, len(*all)*batchBytes)
+	for _, batch := range *all {
+		data = binary.LittleEndian.AppendUint64(data, uint64(batch.Due))
+		data = binary.LittleEndian.AppendUint64(data, batch.First)
+		data = binary.LittleEndian.AppendUint64(data, batch.Last)
+	}
+	return data
+}
+
+// Decode implements bulk.Response.
+func (all *delayedBatches) Decode(data []byte) error {
+	if len(data)%batchBytes != 0 {
+		return fmt.Errorf("%d bytes are no whole number of delayed batches", len(data))
+	}
+
+	*all = make(delayedBatches, 0, len(data)/batchBytes)
+	for batch := range slices.Chunk(data, batchBytes) {
+		*all = append(*all, emit.DelayedBatch{
+			Due:   int64(binary.LittleEndian.Uint64(batch)),
+			First: binary.LittleEndian.Uint64(batch[8:]),
+			Last:  binary.LittleEndian.Uint64(batch[16:]),
+		})
+	}
+	return nil
+}
+
+func (s *Service) listHere(ctx context.Context, q listRequest) (delayedBatches, error) {
 	control, err := s.control(q.Ref)
 	if err != nil {
 		return nil, err

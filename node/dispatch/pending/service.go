@@ -19,6 +19,7 @@ import (
 	"penstock/internal/delivery"
 	"penstock/internal/expr"
 	"penstock/internal/spec"
+	"penstock/node/dispatch/bulk"
 	"penstock/node/storage/logread"
 )
 
@@ -55,6 +56,7 @@ type Deps struct {
 type Service struct {
 	deps    Deps
 	indexes indexes
+	windows keptWindows
 	early   earlySends
 	held    heldLanes
 }
@@ -67,11 +69,11 @@ func New(deps Deps) *Service {
 	cancelOneMethod.Handle(deps.Cluster, s.cancelOneHere)
 	cancelSelectedMethod.Handle(deps.Cluster, s.cancelSelectedHere)
 	inspectMethod.Handle(deps.Cluster, s.inspectHere)
-	listMethod.Handle(deps.Cluster, s.listHere)
 	purgeMethod.Handle(deps.Cluster, s.purgeHere)
 	retryMethod.Handle(deps.Cluster, s.retryHere)
 	sendMethod.Handle(deps.Cluster, s.sendHere)
 	testMethod.Handle(deps.Cluster, s.testHere)
+	bulk.Handle(deps.Cluster, listMethod, s.listHere)
 	return s
 }
 

@@ -3,49 +3,60 @@ package pending
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
 
-// windowOf returns a window whose events are due in the reverse of the log's order.
-func windowOf(events, limit int) *window {
-	w := &window{limit: limit}
-	for due := range events {
-		w.places = append(w.places, Cursor{Due: int64(due), Seq: uint64(events - due)})
-	}
-	return w
-}
-
-func (w *window) selectAt(place Cursor, id string) {
-	w.add(Delayed{ID: ID{Seq: place.Seq}, Due: place.Due, EventID: id})
-}
-
-func TestAWindowThatWasCutOffKeepsOnlyTheEventsBeforeTheFirstUnreadOne(t *testing.T) {
-	w := windowOf(10, 10)
-	w.selectAt(w.places[8], "later")
-	w.selectAt(w.places[1], "sooner")
-
-	w.late = true
-	w.endBefore(w.places[4])
-	w.trim()
-
-	require.Len(t, w.places, 4)
-	require.Len(t, w.found, 1)
-	require.Equal(t, "sooner", w.found[0].EventID)
-	require.Less(t, w.nextSize(10), 10)
-}
-
 func TestAWindowHoldsABoundedAmountOfLongNames(t *testing.T) {
 	const events, idBytes = 5000, 4096
-	w := windowOf(events, MaxPage)
-	places := w.places
 
-	for i := range events {
-		w.selectAt(places[events-1-i], strings.Repeat("x", idBytes))
-		require.LessOrEqual(t, w.bytes, 2*maxPageBytes)
+	// The events are due in the reverse of the log's order.
+	var places []Cursor
+	for due := range events {
+		places = append(places, Cursor{Due: int64(due + 1), Seq: uint64(events - due)})
 	}
-	w.trim()
+	w := newWindow(Cursor{}, places, false)
 
-	require.Len(t, w.found, maxPageBytes/idBytes)
-	require.Equal(t, places[:len(w.found)], w.places)
+	for _, place := range w.unread[0] {
+		w.add(Delayed{ID: ID{Seq: place.Seq}, Due: place.Due, EventID: strings.Repeat("x", idBytes)})
+		require.LessOrEqual(t, w.bytes, maxFoundBytes+maxFoundBytes/4)
+	}
+	w.finish()
+
+	require.Len(t, w.found, maxFoundBytes/idBytes)
+	require.Equal(t, places[len(w.found)-1], w.last)
+	require.True(t, w.goesOn)
+
+	page, rest := w.page(Cursor{}, MaxPage, func(ID) bool { return true })
+	require.Len(t, page, maxPageBytes/idBytes)
+	require.True(t, rest)
+}
+
+func TestANodeKeepsFewWindowsAndNeverReplacesOneThatIsBeingRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var kept keptWindows
+		unread := func() *window { return newWindow(Cursor{}, []Cursor{{Due: 1}}, false) }
+
+		finished := unread()
+		finished.finish()
+		require.NoError(t, kept.keep(listKey{scope: "finished"}, finished))
+
+		for id := range uint32(maxKeptWindows) {
+			time.Sleep(time.Second)
+			require.NoError(t, kept.keep(listKey{id: id}, unread()))
+		}
+		require.Nil(t, kept.take(listKey{scope: "finished"}))
+		require.ErrorIs(t, kept.keep(listKey{scope: "new"}, unread()), errTooManyLists)
+
+		time.Sleep(readingTime)
+		require.NoError(t, kept.keep(listKey{scope: "new"}, unread()))
+		require.Nil(t, kept.take(listKey{id: 0}))
+		require.NotNil(t, kept.take(listKey{id: 1}))
+
+		time.Sleep(keptTime)
+		kept.expire()
+		require.Empty(t, kept.byList)
+	})
 }
