@@ -54,6 +54,9 @@ func (c *Client) DelayedPages(ctx context.Context, channel string, f DelayedFilt
 				return
 			}
 			left -= len(events)
+
+			// The page fell short of the limit, so few events match. A node that examined only that many at a time would crawl.
+			query.Del("limit")
 			query.Set("after", page.Next)
 		}
 	}

@@ -36,6 +36,8 @@ func (a *app) delayedListCommand() *cobra.Command {
 		Short:       "List delayed events in the order in which they are due",
 		Annotations: csvAnnotation(),
 		Args:        args(cobra.ExactArgs(1)),
+		Long: `List delayed events in the order in which they are due.
+Rows are printed as they arrive, so a failure can leave a partial list.`,
 		RunE: func(cmd *cobra.Command, list []string) error {
 			if filter.Limit < 0 {
 				return usageError{fmt.Errorf("--limit %d: must not be negative; 0 means no limit", filter.Limit)}
