@@ -3,7 +3,7 @@
 
 SECONDS   ?= 3
 ROUNDS    ?= 5
-PARTS     ?= single,slow,queues,ingest,webhooks,emit,filters,transforms,outbox,tls,traces,connectors,distant,scale
+PARTS     ?= single,slow,queues,ingest,webhooks,emit,filters,transforms,outbox,tls,traces,connectors,distant,scale,commands
 # The benchmarks measure the disk of this directory.
 BENCH_DIR ?= $(CURDIR)/bin
 
@@ -14,6 +14,7 @@ bench: e2e-deps build-core bin/compare ## compare with other systems, and write 
 
 bench: $(if $(findstring outbox,$(PARTS))$(findstring single,$(PARTS))$(findstring webhooks,$(PARTS)),postgresql-deps)
 bench: $(if $(findstring connectors,$(PARTS))$(findstring distant,$(PARTS)),build connect-deps)
+bench: $(if $(findstring commands,$(PARTS)),zstd-deps)
 
 bench-builds: build bin/compare ## compare with another binary: make bench-builds OLD=path/to/penstock
 	bin/compare -binary bin/penstock -old '$(OLD)' -dir $(BENCH_DIR) -seconds $(SECONDS) -parts builds $(ARGS)

@@ -8,7 +8,7 @@ INSTALL     := tools/servers/install.sh
 
 .PHONY: race-deps e2e-deps systems-deps all-deps connect-deps postgresql-deps receiver-deps client-deps plugin-deps
 .PHONY: scheme-deps console-deps queue-deps tools-deps openapi-deps chart-deps docker-deps jepsen-deps kubernetes-deps release-deps generate
-.PHONY: site-deps library-deps publish-deps workflow-deps format-deps lint-deps
+.PHONY: site-deps library-deps publish-deps workflow-deps format-deps lint-deps zstd-deps
 
 race-deps:
 	@command -v gcc >/dev/null || $(APT_INSTALL) gcc libc6-dev
@@ -36,6 +36,10 @@ connect-deps: postgresql-deps queue-deps bin/versitygw bin/duckdb bin/nats-serve
 
 postgresql-deps:
 	@ls /usr/lib/postgresql/*/bin/initdb >/dev/null 2>&1 || $(APT_INSTALL) postgresql
+
+# The benchmarks compare "penstock tail" with zstd.
+zstd-deps:
+	@command -v zstd >/dev/null || $(APT_INSTALL) zstd
 
 # The example receivers are tested against PostgreSQL.
 receiver-deps: postgresql-deps bin/node_modules

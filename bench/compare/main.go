@@ -41,6 +41,7 @@ var comparisons = map[string]func(context.Context, options) (string, error){
 	"distant":         compareDistant,
 	"queues":          compareQueues,
 	"scale":           measureScale,
+	"commands":        measureCommands,
 	"transforms":      compareTransforms,
 	"webhooks":        compareWebhooks,
 	"delivery-builds": compareDeliveryBuilds,
@@ -69,8 +70,8 @@ func main() {
 	flag.DurationVar(&o.turn, "turn", 500*time.Millisecond, "how long one system runs before the next, in the parts single, queues and webhooks")
 	flag.IntVar(&o.rounds, "rounds", 5, "repetitions in the parts single, slow, webhooks, ingest, emit, filters, outbox and connectors")
 	flag.IntVar(&o.runs, "runs", 7, "repetitions in the other parts")
-	flag.StringVar(&parts, "parts", "ingest,emit,filters,outbox,tls", "comma-separated list of: single, slow, queues, ingest, webhooks, emit, filters, transforms, outbox, tls, traces, connectors, distant, scale, builds, delivery-builds")
-	flag.IntVar(&o.events, "events", 600_000, "events in one run of the part connectors")
+	flag.StringVar(&parts, "parts", "ingest,emit,filters,outbox,tls", "comma-separated list of: single, slow, queues, ingest, webhooks, emit, filters, transforms, outbox, tls, traces, connectors, distant, scale, commands, builds, delivery-builds")
+	flag.IntVar(&o.events, "events", 600_000, "events in one run of the part connectors, and in the large input of commands")
 	flag.StringVar(&o.only, "only", "", "in the parts slow and ingest, measure only systems whose name contains this text; in the others that support it, only such rows")
 	flag.Parse()
 	o.parts = strings.Split(parts, ",")
