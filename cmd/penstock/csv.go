@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"encoding/base64"
 	"encoding/csv"
 	"fmt"
@@ -12,8 +11,6 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"penstock/client"
-	"penstock/client/apitype"
 	"penstock/event"
 )
 
@@ -85,38 +82,4 @@ func withData(e *event.Event, cells ...any) []any {
 		return append(cells, number(text), "")
 	}
 	return append(cells, text, "")
-}
-
-// eventFetcher reads the events of a list that doesn't include their data.
-type eventFetcher struct {
-	app    *app
-	client *client.Client
-
-	missing int // the events that the caller may not read, or that have left the log
-}
-
-// at returns the event at a position, or an empty one if it can't be read.
-func (f *eventFetcher) at(ctx context.Context, channel string, p apitype.Position) (*event.Event, error) {
-	// The shortest scan will do, because the outcomes of the event's deliveries aren't needed.
-	found, err := retryWhileScanning(ctx, func() (apitype.Event, error) { return f.client.EventAt(ctx, channel, p, time.Nanosecond) })
-	_, gone := client.Gone(err)
-	if gone || client.NotFound(err) || isProblem(err, apitype.KindForbidden) || (err == nil && found.CloudEvent == nil) {
-		f.missing++
-		return &event.Event{}, nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read the event at %s: %w", p, err)
-	}
-
-	e, err := event.ParseStructured(found.CloudEvent)
-	if err != nil {
-		return nil, fmt.Errorf("event at %s: %w", p, err)
-	}
-	return &e, nil
-}
-
-func (f *eventFetcher) warnOfMissing() {
-	if f.missing > 0 {
-		f.app.warn([]string{fmt.Sprintf("the data is missing in %d of the rows, because it requires the consumer role, or the event has left the log", f.missing)})
-	}
 }
