@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -25,9 +24,6 @@ const (
 
 	// mostReplayed is the number of dead letters in one replay, unless the input is too small for two such replays.
 	mostReplayed = 1000
-
-	// mostListedAsCSV keeps the part short, because that list fetches each event with a request of its own.
-	mostListedAsCSV = 10_000
 
 	// rejection is the body of the destination's responses.
 	rejection = "unknown customer"
@@ -91,13 +87,9 @@ func (n *commandNode) exportDeadLetters(ctx context.Context) (commandCost, error
 }
 
 func (n *commandNode) listDeadLettersAsCSV(ctx context.Context) (commandCost, error) {
-	rows := min(n.size, mostListedAsCSV)
-	cost, err := n.timeCommand(ctx, printsLines(rows, orderDataMark), "dlq", "list", commandChannel, "-o", "csv", "-n", strconv.Itoa(rows))
-	cost.events = rows
-	return cost, err
+	return n.timeCommand(ctx, printsLines(n.size, orderDataMark), "dlq", "list", commandChannel, "-o", "csv")
 }
 
-// listDeadLettersOfKey counts rows by their emitter, because a page of widely scattered events lacks some of their ids.
 func (n *commandNode) listDeadLettersOfKey(ctx context.Context) (commandCost, error) {
 	check := printsLines(n.refunds(), commandChannel+"/"+rejectedEmitter)
 	return n.timeCommand(ctx, check, "dlq", "list", commandChannel, "--event-key", refundCustomer)

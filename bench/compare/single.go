@@ -9,7 +9,7 @@ const (
 	manyConnected = "64 single events on 64 connections"
 	withProducer  = "64 callers of the client library"
 	inBatches     = "10 batches of 100 in flight"
-	atSteadyRate  = "a steady 6,000 single events/s"
+	atSteadyRate  = "a steady 3,000 single events/s"
 	besideIdle    = "64 single events beside 1,000 idle emitters"
 	justBefore    = "64 single events before the idle emitters"
 	forwardingCPU = "added by forwarding" + cpuPerEvent

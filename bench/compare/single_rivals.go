@@ -17,7 +17,7 @@ import (
 const shortestProducerRow = 5 * time.Second
 
 // steadyRequests leave the nodes some idle time, so they show whether a change makes requests wait.
-var steadyRequests = row{inFlight: 64, batch: 1, payload: load.JSON, perSecond: 6000}
+var steadyRequests = row{inFlight: 64, batch: 1, payload: load.JSON, perSecond: 3000}
 
 // ingestPair is a row of ingest, with the load that each side gets.
 type ingestPair struct {
