@@ -24,10 +24,21 @@ type inboundAPI struct {
 }
 
 // IsInbound reports whether the request is for a channel's inbound URL. It is for code that runs before the router.
-func IsInbound(r *http.Request) bool {
+func IsInbound(r *http.Request) bool { return belowChannel(r) == "inbound" }
+
+// IsIngest reports whether the request posts events to a channel. It is for code that runs before the router.
+func IsIngest(r *http.Request) bool {
+	return r.Method == http.MethodPost && belowChannel(r) == "events"
+}
+
+// belowChannel returns the part of the path that follows a channel's name, or "" if the path names no channel.
+func belowChannel(r *http.Request) string {
 	rest, ok := strings.CutPrefix(r.URL.Path, "/v1/channels/")
+	if !ok {
+		return ""
+	}
 	_, below, _ := strings.Cut(rest, "/")
-	return ok && below == "inbound"
+	return below
 }
 
 // receive returns 200 only after the event is committed, like ingest.

@@ -33,7 +33,8 @@ const (
 func Serve(server *http.Server, l net.Listener) error {
 	connContext := server.ConnContext
 	server.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
-		return connContext(ctx, c.(counted).counter().Conn)
+		head := c.(counted).counter()
+		return connContext(context.WithValue(ctx, counterKey{}, head), head.Conn)
 	}
 
 	server.ConnState = func(c net.Conn, state http.ConnState) {
@@ -41,10 +42,11 @@ func Serve(server *http.Server, l net.Listener) error {
 			head := c.(counted).counter()
 			head.parsed = state == http.StateActive
 			head.lines = 0
+			head.unwatched = false
 		}
 	}
 
-	server.Handler = skipUnreadBody(limitHead(server.Handler))
+	server.Handler = skipUnreadBody(limitHead(skipWatching(server.Handler)))
 	return server.Serve(countingListener{l})
 }
 
@@ -115,8 +117,9 @@ type counted interface{ counter() *lineCounter }
 // reads while it changes the connection's state, so the fields need no lock.
 type lineCounter struct {
 	net.Conn
-	parsed bool // the header of the current request is complete
-	lines  int
+	parsed    bool // the header of the current request is complete
+	lines     int
+	unwatched bool // see skipWatching
 }
 
 func (c *lineCounter) counter() *lineCounter { return c }
@@ -124,6 +127,9 @@ func (c *lineCounter) counter() *lineCounter { return c }
 // Read implements net.Conn. A read may include lines of the body, so only the read after the limit was passed is rejected.
 // If the parser asks for more, then all lines so far were part of the header.
 func (c *lineCounter) Read(p []byte) (int, error) {
+	if c.unwatched && len(p) == 1 {
+		return 0, nil
+	}
 	if c.parsed {
 		return c.Conn.Read(p)
 	}
