@@ -54,6 +54,9 @@ type outbox struct {
 	concluding int // final reports that are not committed yet
 	committed  int // reports so far
 	waiters    fifo[commitWaiter]
+
+	gathering loop.Gathering // of waiters
+	yield     func() bool    // loop.Yield
 }
 
 // commitWaiter is called once outbox.committed has reached its number.
@@ -71,7 +74,15 @@ type report struct {
 }
 
 func newOutbox(cfg *Config, deps Deps, m *meter, log *slog.Logger) *outbox {
-	return &outbox{cfg: cfg, proposer: deps.Proposer, lease: deps.Lease, meter: m, log: log, done: make(chan error, 1)}
+	return &outbox{
+		cfg:      cfg,
+		proposer: deps.Proposer,
+		lease:    deps.Lease,
+		meter:    m,
+		log:      log,
+		done:     make(chan error, 1),
+		yield:    loop.Yield,
+	}
 }
 
 // add queues a report for the next proposal. Reports for one batch are committed in order.
@@ -179,6 +190,11 @@ func (o *outbox) flush(ctx context.Context, now time.Time, hurry bool) {
 		return
 	}
 
+	// The outbox stays due, so the loop comes back here after it has taken in what the workers have sent meanwhile.
+	if !hurry && o.expectsMore() && o.yield() {
+		return
+	}
+
 	if !hurry && o.mayDefer() {
 		o.hurry = make(chan struct{})
 		ctx = deferral.Until(ctx, o.hurry)
@@ -201,6 +217,11 @@ func (o *outbox) flush(ctx context.Context, now time.Time, hurry bool) {
 		}
 	}
 	o.running.Go(func() { o.done <- o.propose(ctx, outcomes) })
+}
+
+// expectsMore reports whether the next proposal has room for a queue's workers who are likely to come back soon.
+func (o *outbox) expectsMore() bool {
+	return o.waiters.len() > 0 && len(o.queued) < o.cfg.OutcomeBatch && o.gathering.Short(o.waiters.len())
 }
 
 // maxDeferred is the number of deliveries that justifies a log entry of their own, so that an emitter with a backlog never
@@ -294,6 +315,7 @@ func (o *outbox) endProposal(err error) (committed []report) {
 		return nil
 	}
 
+	o.gathering.Expect(o.waiters.len())
 	o.committed += len(reports)
 	for i := range reports {
 		if reports[i].kind.Final() {
