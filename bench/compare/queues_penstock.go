@@ -41,11 +41,20 @@ func startSQSQueue(ctx context.Context, o options, binary string) (q sqsQueue, r
 		return q, nil, err
 	}
 
-	if _, err := q.at(0).Call(ctx, "CreateQueue", nil); err != nil {
+	if err := q.create(ctx); err != nil {
 		remove()
 		return q, nil, err
 	}
 	return q, remove, nil
+}
+
+// create gives the queue the same owner in every cluster: the first node, as a follower. That is how two queues in three run.
+func (q sqsQueue) create(ctx context.Context) error {
+	if err := q.leadFromLastNode(ctx); err != nil {
+		return err
+	}
+	_, err := q.at(0).Call(ctx, "CreateQueue", nil)
+	return err
 }
 
 func (q sqsQueue) at(worker int) sqsclient.Client {
