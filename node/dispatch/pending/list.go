@@ -208,7 +208,6 @@ func (s *Service) readWindow(ctx context.Context, e *fsm.EmitterInfo, w *window,
 			return true
 		}
 
-		w.examined++
 		if !invalid && selection.selects(d) {
 			w.add(describe(e, d, unread[0].Due))
 		}

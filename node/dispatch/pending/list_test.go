@@ -167,3 +167,22 @@ func TestAPageFromAKeptWindowCanBeRepeatedAndLeavesOutCancelledEvents(t *testing
 	got, _ = b.page(node, other)
 	require.Empty(t, got)
 }
+
+// A filter leaves such gaps in its emitter's batches.
+func TestAShortPageIsFollowedByAFullOneIfMostEventsOfABatchAreResolved(t *testing.T) {
+	const limit, batchSpan = 10, 10
+	b := newListBed(t)
+
+	b.batches = nil
+	for first := uint64(1); first < 100*batchSpan; first += batchSpan {
+		last := first + batchSpan - 1
+		b.batches = append(b.batches, emit.DelayedBatch{Due: int64(first), First: first, Last: last})
+		require.Equal(t, command.OK, b.Report(*b.emitter(), command.Outcome{First: first + 1, Last: last, Kind: delivery.Delivered}))
+	}
+
+	node := b.node(0)
+	short, next := b.page(node, Query{Limit: limit})
+	full, _ := b.page(node, *next)
+	require.Equal(t, b.allIDs()[:1], short)
+	require.Equal(t, b.allIDs()[1:1+limit], full)
+}

@@ -24,8 +24,8 @@ type window struct {
 	after, last Cursor // It follows after, and includes last.
 	goesOn      bool   // The list has events after last.
 
-	unread             map[uint64][]Cursor // by emitter, in the order of the log; nil after finish
-	examined, selected int                 // including the events that a trim has removed
+	unread         map[uint64][]Cursor // by emitter, in the order of the log; nil after finish
+	size, selected int                 // its places and its selected events, including those that a trim has removed
 
 	found []Delayed // the selected events; after trim, in the order of the list
 	bytes int       // of found
@@ -33,7 +33,7 @@ type window struct {
 
 // newWindow returns the unread window of some places, which are in the order of the list.
 func newWindow(after Cursor, places []Cursor, goesOn bool) *window {
-	w := &window{after: after, last: after, goesOn: goesOn, unread: map[uint64][]Cursor{}}
+	w := &window{after: after, last: after, goesOn: goesOn, size: len(places), unread: map[uint64][]Cursor{}}
 	if len(places) > 0 {
 		w.last = places[len(places)-1]
 	}
@@ -124,7 +124,7 @@ func (w *window) nextSize(limit int) int {
 
 	// Aim higher than the share so far suggests, because a window that falls short costs another pass over the log.
 	const headroom = 2
-	return min(headroom*wanted*w.examined/w.selected, maxWindow)
+	return min(headroom*wanted*w.size/w.selected, maxWindow)
 }
 
 const (
