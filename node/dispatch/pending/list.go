@@ -124,14 +124,16 @@ func (s *Service) List(ctx context.Context, emitters []fsm.EmitterInfo, q Query)
 		_, pending := s.deps.Machine.PendingRange(id.Ref, id.Seq, id.Seq)
 		return pending
 	})
-	if !rest && !w.goesOn {
-		return Page{Events: events}, nil
-	}
 
-	q.After, q.Window = w.last, w.nextSize(q.Limit)
-	if rest {
+	switch {
+	case rest:
+		// If the window is lost, or there is no room for it, the next page reads one of the same size.
 		q.After = events[len(events)-1].place()
-		_ = s.windows.keep(key, w) // Without room for it, the next page reads its events again.
+		_ = s.windows.keep(key, w)
+	case w.goesOn:
+		q.After, q.Window = w.last, w.nextSize(q.Limit)
+	default:
+		return Page{Events: events}, nil
 	}
 	return Page{Events: events, Next: &q}, nil
 }

@@ -186,3 +186,18 @@ func TestAShortPageIsFollowedByAFullOneIfMostEventsOfABatchAreResolved(t *testin
 	require.Equal(t, b.allIDs()[:1], short)
 	require.Equal(t, b.allIDs()[1:1+limit], full)
 }
+
+func TestAListWhoseWindowsAreLostDoesNotReadMoreForEachPage(t *testing.T) {
+	b := newListBed(t)
+	log := b.Log.(*testbed.MemLog)
+
+	next := &Query{Limit: 1}
+	for _, want := range b.allIDs()[:5] {
+		before := log.Reads()
+
+		var got []string
+		got, next = b.page(b.node(0), *next)
+		require.Equal(t, []string{want}, got)
+		require.Less(t, int(log.Reads()-before), listRequests/2)
+	}
+}
