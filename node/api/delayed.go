@@ -59,18 +59,24 @@ func (a delayedAPI) list(r *http.Request) (apitype.DelayedPage, *problem) {
 	q.Selection, q.Limit = selection, limit
 	q.Scope = fmt.Sprintf("%d %q %#v", ch.Index, query.Get("emitter"), selector)
 	page, err := a.deps.Pending.List(ctx, emitters, q)
-	if errors.Is(err, pending.ErrPaused) && a.deps.Machine.Held() {
-		return apitype.DelayedPage{}, newProblem(http.StatusConflict, apitype.KindConflict, "not listed",
-			fsm.HeldText+"; meanwhile you can cancel delayed events, or look up one with penstock explain")
-	}
-	if errors.Is(err, pending.ErrPaused) {
-		return apitype.DelayedPage{}, newProblem(http.StatusConflict, apitype.KindConflict, "emitter is paused",
-			err.Error()+"; resume it, name another emitter, or look up one event with penstock explain")
-	}
 	if err != nil {
-		return apitype.DelayedPage{}, ownerProblem(err.Error())
+		return apitype.DelayedPage{}, a.listProblem(err)
 	}
 	return a.delayedPageOf(ch, page), nil
+}
+
+func (a delayedAPI) listProblem(err error) *problem {
+	switch {
+	case errors.Is(err, pending.ErrPaused) && a.deps.Machine.Held():
+		return newProblem(http.StatusConflict, apitype.KindConflict, "not listed",
+			fsm.HeldText+"; meanwhile you can cancel delayed events, or look up one with penstock explain")
+	case errors.Is(err, pending.ErrPaused):
+		return newProblem(http.StatusConflict, apitype.KindConflict, "emitter is paused",
+			err.Error()+"; resume it, name another emitter, or look up one event with penstock explain")
+	case errors.Is(err, pending.ErrTooManyLists):
+		return newProblem(http.StatusServiceUnavailable, apitype.KindNotReady, "too many lists", err.Error())
+	}
+	return ownerProblem(err.Error())
 }
 
 // emittersOf returns the emitters of a channel from this node's state.

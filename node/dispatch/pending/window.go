@@ -136,7 +136,8 @@ const (
 	readingTime = 10 * time.Second
 )
 
-var errTooManyLists = errors.New("the node is reading too many long lists of delayed events; try again when one has finished")
+// ErrTooManyLists means that a list needs another request to read its window, and the node has no room to keep that.
+var ErrTooManyLists = errors.New("the node is reading too many long lists of delayed events; try again when one has finished")
 
 type listKey struct {
 	scope string
@@ -178,7 +179,7 @@ func (k *keptWindows) keep(key listKey, w *window) error {
 			return !kept.finished() && time.Since(kept.since) < readingTime
 		})
 		if len(replaceable) == 0 {
-			return errTooManyLists
+			return ErrTooManyLists
 		}
 		delete(k.byList, slices.MinFunc(replaceable, func(a, b listKey) int { return k.byList[a].since.Compare(k.byList[b].since) }))
 	}

@@ -48,7 +48,7 @@ func TestANodeKeepsFewWindowsAndNeverReplacesOneThatIsBeingRead(t *testing.T) {
 			require.NoError(t, kept.keep(listKey{id: id}, unread()))
 		}
 		require.Nil(t, kept.take(listKey{scope: "finished"}))
-		require.ErrorIs(t, kept.keep(listKey{scope: "new"}, unread()), errTooManyLists)
+		require.ErrorIs(t, kept.keep(listKey{scope: "new"}, unread()), ErrTooManyLists)
 
 		time.Sleep(readingTime)
 		require.NoError(t, kept.keep(listKey{scope: "new"}, unread()))
