@@ -8,7 +8,7 @@ import (
 const (
 	// minGathered is the fewest callers for whom a larger batch is worth looking for.
 	minGathered = 8
-	// maxGatherTime bounds the gathering of one batch.
+	// maxGatherTime is how long after their responses callers are still expected.
 	maxGatherTime = 5 * time.Millisecond
 	// idleYield is more than a yield takes if nothing else is ready to run.
 	idleYield = 20 * time.Microsecond
