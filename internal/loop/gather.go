@@ -41,12 +41,11 @@ func (g *Gathering) Short(callers int) bool {
 	return callers < g.expected && time.Now().Before(g.until)
 }
 
-// Yield lets other goroutines run, or else other processes, and reports whether any did. In virtual time it always reports false.
+// Yield lets other goroutines run, and reports whether any did. In virtual time it always reports false.
+//
+// It doesn't yield to other processes, because a busy neighbour would then take the node's share of the processor.
 func Yield() (busy bool) {
 	began := time.Now()
 	runtime.Gosched()
-	if time.Since(began) < idleYield {
-		yieldProcessor()
-	}
 	return time.Since(began) >= idleYield
 }
