@@ -54,9 +54,6 @@ type outbox struct {
 	concluding int // final reports that are not committed yet
 	committed  int // reports so far
 	waiters    fifo[commitWaiter]
-
-	gathering loop.Gathering // of waiters
-	yield     func() bool    // loop.Yield
 }
 
 // commitWaiter is called once outbox.committed has reached its number.
@@ -74,15 +71,7 @@ type report struct {
 }
 
 func newOutbox(cfg *Config, deps Deps, m *meter, log *slog.Logger) *outbox {
-	return &outbox{
-		cfg:      cfg,
-		proposer: deps.Proposer,
-		lease:    deps.Lease,
-		meter:    m,
-		log:      log,
-		done:     make(chan error, 1),
-		yield:    loop.Yield,
-	}
+	return &outbox{cfg: cfg, proposer: deps.Proposer, lease: deps.Lease, meter: m, log: log, done: make(chan error, 1)}
 }
 
 // add queues a report for the next proposal. Reports for one batch are committed in order.
@@ -190,11 +179,6 @@ func (o *outbox) flush(ctx context.Context, now time.Time, hurry bool) {
 		return
 	}
 
-	// The outbox stays due, so the loop comes back here after it has taken in what the workers have sent meanwhile.
-	if !hurry && o.expectsMore() && o.yield() {
-		return
-	}
-
 	if !hurry && o.mayDefer() {
 		o.hurry = make(chan struct{})
 		ctx = deferral.Until(ctx, o.hurry)
@@ -217,11 +201,6 @@ func (o *outbox) flush(ctx context.Context, now time.Time, hurry bool) {
 		}
 	}
 	o.running.Go(func() { o.done <- o.propose(ctx, outcomes) })
-}
-
-// expectsMore reports whether the next proposal has room for a queue's workers who are likely to come back soon.
-func (o *outbox) expectsMore() bool {
-	return o.waiters.len() > 0 && len(o.queued) < o.cfg.OutcomeBatch && o.gathering.Short(o.waiters.len())
 }
 
 // maxDeferred is the number of deliveries that justifies a log entry of their own, so that an emitter with a backlog never
@@ -315,7 +294,6 @@ func (o *outbox) endProposal(err error) (committed []report) {
 		return nil
 	}
 
-	o.gathering.Expect(o.waiters.len())
 	o.committed += len(reports)
 	for i := range reports {
 		if reports[i].kind.Final() {

@@ -216,34 +216,3 @@ func largestEncoding(outcomes []Outcome) int {
 	}
 	return len(cmd.Append(nil))
 }
-
-func TestAnOutboxGathersTheWorkersThatComeBackOnlyWhileTheMachineIsBusy(t *testing.T) {
-	const workers = 16
-	for _, c := range []struct {
-		busy, stopping bool
-		gathered       int
-	}{{busy: true, gathered: 12}, {busy: false, gathered: 1}, {busy: true, stopping: true, gathered: 1}} {
-		synctest.Test(t, func(t *testing.T) {
-			o := newHarness(t).runnerWithoutLoop(config()).outbox
-			o.yield = func() bool { return c.busy }
-			acknowledge := func() {
-				o.note(new(trackedBatch), delivery.Delivered, Outcome{})
-				o.afterCommit(func() {})
-			}
-
-			for range workers {
-				acknowledge()
-			}
-			o.flush(t.Context(), time.Now(), false)
-			require.Len(t, o.endProposal(<-o.done), workers)
-			o.notify()
-
-			for returned := 0; returned < workers && o.proposing == nil; returned++ {
-				acknowledge()
-				o.flush(t.Context(), time.Now(), c.stopping)
-			}
-			require.Len(t, o.proposing, c.gathered, "%+v", c)
-			require.NoError(t, <-o.done)
-		})
-	}
-}
