@@ -25,8 +25,8 @@ import (
 // fsync. A full entry leaves at once, unless maxInFlight entries are on their way. untilNext holds these rules, and
 // a variant for the log in a bucket, whose uploads run side by side.
 //
-// While the processor is the bottleneck, an entry for many callers first lets other work run, so that those who have just got
-// their results can join it (see loop.Gathering).
+// While the processor is the bottleneck, an entry for many callers first lets other goroutines run, so that those who have just got
+// their results can join it (see gathering).
 //
 // A single goroutine (run) builds the entries and hands them to Raft, so their stamps are taken in log order. Each entry
 // then has a goroutine that waits until it has been applied, and gives each command its own result.
@@ -85,7 +85,7 @@ type groupCommit struct {
 	pace    *hraft.Pacer                   // observes each entry; may be nil
 	spacing time.Duration                  // see Boundary.EntrySpacing
 	syncing func() bool                    // reports whether the disk is busy with an earlier entry
-	yield   func() bool                    // loop.Yield
+	yield   func() bool                    // see the function yield
 
 	notify chan struct{}
 	wg     sync.WaitGroup
@@ -97,7 +97,7 @@ type groupCommit struct {
 		bytes     int
 		inFlight  int
 		tookAt    time.Time // when the latest entry was taken from the queue
-		gathering loop.Gathering
+		gathering gathering
 
 		// deferredUntil is the time by which an entry must be built if all queued commands are deferred. Otherwise it is
 		// zero.
@@ -111,7 +111,7 @@ func newGroupCommit(target int, build func([][]byte) []byte, apply func([]byte, 
 		build:   build,
 		target:  target,
 		syncing: func() bool { return false },
-		yield:   loop.Yield,
+		yield:   yield,
 		notify:  make(chan struct{}, 1),
 	}
 }
@@ -241,7 +241,7 @@ func (g *groupCommit) untilNext() (wait time.Duration, ok bool) {
 func (g *groupCommit) expectsMore() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.mu.bytes < g.target && g.mu.gathering.Short(len(g.mu.queue))
+	return g.mu.bytes < g.target && g.mu.gathering.expectsMore(len(g.mu.queue))
 }
 
 // take removes the commands of the next entry from the queue. A command past its deadline is dropped here, the last
@@ -315,7 +315,7 @@ func (g *groupCommit) submit(batch []*proposal) {
 
 		g.mu.Lock()
 		g.mu.inFlight--
-		g.mu.gathering.Expect(len(batch) + len(g.mu.queue))
+		g.mu.gathering = gatheringOf(len(batch) + len(g.mu.queue))
 		waiting := len(g.mu.queue) > 0
 		g.mu.Unlock()
 

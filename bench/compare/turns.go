@@ -104,6 +104,6 @@ func eachRound(o options, measure func() error) error {
 }
 
 func turnsCaption(o options) string {
-	return fmt.Sprintf("Medians of %d rounds, each on new clusters. In a round, each system has %g s for each row, in alternating turns of %s.\n"+
-		"CPU is that of all servers. %s\n\n", o.rounds, o.seconds, o.turn, o.host)
+	return fmt.Sprintf("Medians of %d rounds, each on new clusters. In a round, a row takes about %g s for each system, in turns of about %s\n"+
+		"if it has a rival. CPU is that of all servers.\n%s\n\n", o.rounds, o.seconds, o.turn, o.host)
 }
