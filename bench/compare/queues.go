@@ -50,7 +50,7 @@ var queueRows = []queueRow{
 
 func compareQueues(ctx context.Context, o options) (string, error) {
 	var r results
-	if err := eachRound(o, func() error { return queueRound(ctx, o, &r) }); err != nil {
+	if err := eachRound(o, func(round int) error { return queueRound(ctx, o, round, &r) }); err != nil {
 		return "", err
 	}
 
@@ -66,17 +66,20 @@ func compareQueues(ctx context.Context, o options) (string, error) {
 }
 
 // queueRound measures every row on new clusters.
-func queueRound(ctx context.Context, o options, r *results) error {
-	var own []sqsQueue
+func queueRound(ctx context.Context, o options, round int, r *results) error {
+	var own sqsQueue
 	var queues []namedQueue
-	for _, b := range o.builds() {
+	for _, b := range o.builds(round) {
 		q, remove, err := startSQSQueue(ctx, o, b.binary)
 		if err != nil {
 			return err
 		}
 		defer remove()
-		own = append(own, q)
+
 		queues = append(queues, namedQueue{b.setup, q})
+		if b.setup == thisBuild {
+			own = q
+		}
 	}
 
 	rival, remove, err := startNATSQueue(ctx, o)
@@ -95,7 +98,7 @@ func queueRound(ctx context.Context, o options, r *results) error {
 	if !strings.Contains(besidePolls, o.only) {
 		return nil
 	}
-	return own[0].idlePolls(ctx, o, r.noteFor(thisBuild))
+	return own.idlePolls(ctx, o, r.noteFor(thisBuild))
 }
 
 // namedQueue is the queue of a setup.

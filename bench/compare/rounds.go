@@ -21,12 +21,17 @@ const (
 // build is a binary of Penstock, with the name of its setup.
 type build struct{ setup, binary string }
 
-// builds returns the binary under test, and the one of -old if there is one.
-func (o *options) builds() []build {
-	if o.old == "" {
-		return []build{{thisBuild, o.binary}}
+// builds returns the binary under test, and the one of -old if there is one. Their order changes with each round, because the
+// cluster that is started first runs a few percent slower.
+func (o *options) builds(round int) []build {
+	own, old := build{thisBuild, o.binary}, build{oldBuild, o.old}
+	switch {
+	case o.old == "":
+		return []build{own}
+	case round%2 == 1:
+		return []build{old, own}
 	}
-	return []build{{thisBuild, o.binary}, {oldBuild, o.old}}
+	return []build{own, old}
 }
 
 // The units at the end of a figure's name. Only for perSecond is more better.

@@ -44,10 +44,10 @@ func compareSingle(ctx context.Context, o options) (string, error) {
 	defer s.destination.server.Close()
 
 	var r results
-	if err := eachRound(o, func() error { return s.ingestRound(ctx, &r) }); err != nil {
+	if err := eachRound(o, func(round int) error { return s.ingestRound(ctx, round, &r) }); err != nil {
 		return "", err
 	}
-	if err := eachRound(o, func() error { return s.deliveryRound(ctx, &r) }); err != nil {
+	if err := eachRound(o, func(round int) error { return s.deliveryRound(ctx, round, &r) }); err != nil {
 		return "", err
 	}
 

@@ -41,13 +41,13 @@ func (s singleRun) ingestPairs(natsBatches row) []ingestPair {
 }
 
 // ingestRound measures the rows of ingest on new clusters of Penstock and of NATS.
-func (s singleRun) ingestRound(ctx context.Context, r *results) error {
+func (s singleRun) ingestRound(ctx context.Context, round int, r *results) error {
 	if !slices.ContainsFunc(s.ingestPairs(row{}), func(p ingestPair) bool { return strings.Contains(p.name, s.only) }) {
 		return nil
 	}
 
 	var builds []running
-	for _, b := range s.builds() {
+	for _, b := range s.builds(round) {
 		c, err := s.startBuild(ctx, b)
 		if err != nil {
 			return err
@@ -110,9 +110,9 @@ func fasterBatches(ctx context.Context, nats *natsSystem) (best row, _ error) {
 }
 
 // deliveryRound measures the trip to a webhook. Penstock's emitter runs on a follower, as two in three do.
-func (s singleRun) deliveryRound(ctx context.Context, r *results) error {
+func (s singleRun) deliveryRound(ctx context.Context, round int, r *results) error {
 	var steadily, atFullSpeed []contender
-	for _, b := range s.builds() {
+	for _, b := range s.builds(round) {
 		c, err := s.startBuild(ctx, b)
 		if err != nil {
 			return err

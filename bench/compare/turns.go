@@ -93,9 +93,9 @@ func takeTurns(contenders []contender, tallies []tally, turn, length time.Durati
 }
 
 // eachRound calls measure once for each round.
-func eachRound(o options, measure func() error) error {
+func eachRound(o options, measure func(round int) error) error {
 	for round := range o.rounds {
-		if err := measure(); err != nil {
+		if err := measure(round); err != nil {
 			return fmt.Errorf("round %d: %w", round+1, err)
 		}
 		fmt.Fprintf(os.Stderr, "%s round %d of %d\n", time.Now().Format(time.TimeOnly), round+1, o.rounds)

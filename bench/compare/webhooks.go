@@ -43,7 +43,7 @@ func compareWebhooks(ctx context.Context, o options) (string, error) {
 	var r results
 	var ratios []ratio
 	for _, row := range rows {
-		if err := eachRound(o, func() error { return row.round(ctx, &r) }); err != nil {
+		if err := eachRound(o, func(round int) error { return row.round(ctx, round, &r) }); err != nil {
 			return "", fmt.Errorf("%s: %w", row.traffic.name, err)
 		}
 
@@ -57,9 +57,9 @@ func compareWebhooks(ctx context.Context, o options) (string, error) {
 }
 
 // round measures the row on new clusters. The callers of Penstock share one producer.
-func (w webhookRow) round(ctx context.Context, r *results) error {
+func (w webhookRow) round(ctx context.Context, round int, r *results) error {
 	var contenders []contender
-	for _, b := range w.builds() {
+	for _, b := range w.builds(round) {
 		c, err := w.startBuild(ctx, b)
 		if err != nil {
 			return err
