@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -43,7 +44,10 @@ func (f *eventFetcher) at(ctx context.Context, channel string, p apitype.Positio
 // structured returns the event at a position as a structured CloudEvent, or nil if it can't be read.
 func (f *eventFetcher) structured(ctx context.Context, channel string, p apitype.Position) ([]byte, error) {
 	if text := f.ahead.take(ctx, f.client, channel, p); text != nil {
-		return text, nil
+		// A single event arrives without optional white space, and the rows of one list should look alike.
+		var compact bytes.Buffer
+		err := json.Compact(&compact, text)
+		return compact.Bytes(), err
 	}
 
 	// The shortest scan will do, because the outcomes of the event's deliveries aren't needed.

@@ -26,7 +26,7 @@ type sparseLetters struct {
 
 func (s *sparseLetters) event(index int) string {
 	s.served.Add(1)
-	return fmt.Sprintf(`{"specversion":"1.0","id":"e","source":"/s","type":"t","penstockindex":%d,"penstockordinal":0,"data":%[1]d}`, index)
+	return fmt.Sprintf(`{"specversion":"1.0","id":"e","source":"/s","type":"t","penstockindex":%d,"penstockordinal":0,"data":[ %[1]d ]}`, index)
 }
 
 func (s *sparseLetters) serve(w http.ResponseWriter, r *http.Request) {
@@ -60,7 +60,7 @@ func (s *sparseLetters) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// listAsCSV checks that each row has the data of its own event.
+// listAsCSV checks that each row has the data of its own event, laid out alike however it was read.
 func (s *sparseLetters) listAsCSV(t *testing.T) {
 	code, out, errs := cli(t, serving(t, s.serve), "", "dlq", "list", "-o", "csv")
 	require.Zero(t, code, errs)
@@ -69,7 +69,7 @@ func (s *sparseLetters) listAsCSV(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, rows, 1+s.letters)
 	for i, row := range rows[1:] {
-		require.Equal(t, strconv.Itoa((i+1)*s.step), row[len(row)-2])
+		require.Equal(t, fmt.Sprintf("[%d]", (i+1)*s.step), row[len(row)-2])
 	}
 }
 
