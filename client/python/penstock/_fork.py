@@ -70,6 +70,14 @@ class ReceiptFuture(Future[Receipt]):
             self._unseen.fail(self._watch, exception)
         super().set_exception(exception)
 
+    # Future keeps its callbacks after it has called them, and ours refer back to it. Each event would leave a reference cycle,
+    # and collecting those stalls every thread.
+    def _invoke_callbacks(self) -> None:
+        try:
+            super()._invoke_callbacks()  # type: ignore[misc]
+        finally:
+            self._done_callbacks: list[object] = []
+
     # Every method of Future starts by taking this private lock, and so do wait and as_completed. That makes it the one
     # place where we can notice a fork without relying on a hook.
     @property
@@ -85,7 +93,7 @@ class ReceiptFuture(Future[Receipt]):
     def _detach_from_parent(self) -> None:
         # Another thread may have held the lock during the fork, and the callbacks must run only in the parent.
         self._own_condition = threading.Condition()
-        self._done_callbacks: list[object] = []
+        self._done_callbacks = []
         self._waiters = []
         self._unseen, self._watch = Unseen(), Watch()
         self._process = current_process()

@@ -6,6 +6,7 @@ import collections
 import concurrent.futures
 import contextlib
 import faulthandler
+import gc
 import hmac
 import math
 import os
@@ -217,6 +218,17 @@ class AsyncTraps(unittest.IsolatedAsyncioTestCase):
         async with AsyncProducer(os.environ["ADDRESS"], "c", "/s") as p:
             await Import().run(enqueue, calls=100)
         self.assertLess(max(unresolved), 20)
+
+    async def test_receipts_leave_no_cycles_whose_collection_would_stall_the_event_loop(self):
+        events = 1000
+        self.addCleanup(gc.enable)
+        async with AsyncProducer(os.environ["ADDRESS"], "c", "/s") as p:
+            gc.disable()
+            gc.collect()
+            for _ in range(events):
+                receipt = await p.enqueue(Event("t"))
+            await receipt
+            self.assertLess(gc.collect(), events)
 
     async def test_an_enqueue_that_lets_the_event_loop_run_keeps_its_place(self):
         async with AsyncProducer(os.environ["ADDRESS"], "c", "/s") as p:
