@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -38,35 +39,38 @@ func TestLookupFindsEventsAndDeadLetters(t *testing.T) {
 	s.call("POST", "/v1/lookup", `{"channel":"none","event_ids":["a"]}`).problem(404, "no-such-channel")
 }
 
+// Virtual time keeps the request's deadline from passing while a slow machine describes so many deliveries.
 func TestLookupLimitsTheDeliveriesInItsResponse(t *testing.T) {
-	s, _ := hooked(t, func(c *spec.Channel) {
-		for i := 1; i < spec.MaxEmitters; i++ {
-			c.Emitters = append(c.Emitters, hook(fmt.Sprint("hook", i)))
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := hooked(t, func(c *spec.Channel) {
+			for i := 1; i < spec.MaxEmitters; i++ {
+				c.Emitters = append(c.Emitters, hook(fmt.Sprint("hook", i)))
+			}
+		})
+
+		request := apitype.LookupRequest{Channel: "orders"}
+		for i := range apitype.MaxLookupIDs {
+			request.EventIDs = append(request.EventIDs, fmt.Sprint("e", i))
 		}
+		body := func() string {
+			text, err := json.Marshal(request)
+			require.NoError(t, err)
+			return string(text)
+		}
+
+		s.Send("orders", request.EventIDs...)
+		require.Equal(t, http.StatusOK, s.call("POST", "/v1/lookup", body()).code, "one event for each id always fits")
+
+		sameID := testbed.Event("e0")
+		sameID.Source = "/other"
+		s.Commit(s.RequestOf("orders", sameID))
+		response := s.call("POST", "/v1/lookup", body())
+		require.Equal(t, http.StatusBadRequest, response.code)
+		require.Contains(t, string(response.body), "name an emitter")
+
+		var out apitype.LookedUp
+		request.Emitter = "billing"
+		s.call("POST", "/v1/lookup", body()).ok(&out)
+		require.Len(t, out.Events, apitype.MaxLookupIDs)
 	})
-
-	request := apitype.LookupRequest{Channel: "orders"}
-	for i := range apitype.MaxLookupIDs {
-		request.EventIDs = append(request.EventIDs, fmt.Sprint("e", i))
-	}
-	body := func() string {
-		text, err := json.Marshal(request)
-		require.NoError(t, err)
-		return string(text)
-	}
-
-	s.Send("orders", request.EventIDs...)
-	require.Equal(t, http.StatusOK, s.call("POST", "/v1/lookup", body()).code, "one event for each id always fits")
-
-	sameID := testbed.Event("e0")
-	sameID.Source = "/other"
-	s.Commit(s.RequestOf("orders", sameID))
-	response := s.call("POST", "/v1/lookup", body())
-	require.Equal(t, http.StatusBadRequest, response.code)
-	require.Contains(t, string(response.body), "name an emitter")
-
-	var out apitype.LookedUp
-	request.Emitter = "billing"
-	s.call("POST", "/v1/lookup", body()).ok(&out)
-	require.Len(t, out.Events, apitype.MaxLookupIDs)
 }
