@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/client"
 	"penstock/client/apitype"
 )
 
@@ -34,12 +35,15 @@ func TestResponsesSurviveARollingRestartAndTheRemovalOfTheirOwner(t *testing.T) 
 	u.destination.repair("dead/hook")
 	u.destination.repair("keys/hook")
 
+	deadLetters := apitype.Selector{Channel: "dead"}
+	parkedEvents := apitype.Selector{Channel: "keys", State: "parked"}
+
 	for _, p := range u.nodes {
 		u.restart(p, u.next)
 	}
 	require.Greater(t, u.ledgerOf("dead").Emitters[0].Epoch, u.firstEpochs["dead"], "the emitter has not moved")
-	u.awaitResponses(u.nodes[0], "channel=dead", letters)
-	u.awaitResponses(u.nodes[0], "channel=keys&state=parked", parked)
+	u.awaitResponses(u.nodes[0], deadLetters, letters)
+	u.awaitResponses(u.nodes[0], parkedEvents, parked)
 
 	// The page of an event in the console shows the same.
 	for _, path := range []string{"/v1/dlq/" + u.awaitLetters("keys", "parked", parked)[0].ID, "/v1/events/" + eventID(0) + "?channel=keys"} {
@@ -55,18 +59,19 @@ func TestResponsesSurviveARollingRestartAndTheRemovalOfTheirOwner(t *testing.T) 
 	owner.cli("join", newcomer.ID, "--voter")
 	newcomer.cli("remove", owner.ID)
 	owner.WaitExit()
-	u.awaitResponses(newcomer, "channel=dead", letters)
-	u.awaitResponses(newcomer, "channel=keys&state=parked", parked)
+	u.awaitResponses(newcomer, deadLetters, letters)
+	u.awaitResponses(newcomer, parkedEvents, parked)
 }
 
 // awaitResponses waits until an export has that many records, each with the response to its own event.
-func (u *upgrade) awaitResponses(p *process, query string, want int) {
+func (u *upgrade) awaitResponses(p *process, s apitype.Selector, want int) {
 	u.t.Helper()
-	u.eventually("the responses of "+query, func() error {
-		status, export := p.do(http.MethodGet, "/v1/dlq/export?"+query, "", nil)
-		if status != http.StatusOK {
-			return fmt.Errorf("%d %s", status, export)
+	u.eventually("the responses of "+s.Channel, func() error {
+		export, err := u.export(p, s)
+		if err != nil {
+			return err
 		}
+		require.Equal(u.t, want, strings.Count(export, "\n"), "an export that succeeds is complete")
 
 		explained := 0
 		for line := range strings.Lines(export) {
@@ -89,4 +94,18 @@ func (u *upgrade) awaitResponses(p *process, query string, want int) {
 		}
 		return nil
 	})
+}
+
+// export may fail while an emitter's records are on their way to its new owner. If it fails halfway, its last line must say so.
+func (u *upgrade) export(p *process, s apitype.Selector) (string, error) {
+	u.t.Helper()
+	var out strings.Builder
+	err := p.Client().Export(u.t.Context(), client.DeadLetterFilter{Selector: s}, &out)
+	text := out.String()
+
+	if err != nil && text != "" {
+		lastLine := text[strings.LastIndex(text, "\n")+1:]
+		require.Regexp(u.t, "^export incomplete: ", lastLine, "the export has failed: %v", err)
+	}
+	return text, err
 }
