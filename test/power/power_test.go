@@ -26,11 +26,14 @@ const (
 // PENSTOCK_FULL=1.
 func TestPowerCutsLoseNothing(t *testing.T) {
 	systems.Only(t)
-	least, span := 5, "24s"
+
+	// The short form has a fixed seed, because some seeds leave no majority for most of so short a run, which makes it invalid.
+	least, span, seed := 5, "24s", []string{"--seed", "2"}
 	if full() {
-		least, span = 200, "20m"
+		least, span, seed = 200, "20m", nil
 	}
-	faults := run(t, "--nemesis", "power,power-some,power-all,power-fresh", "--time", span)
+
+	faults := run(t, append(seed, "--nemesis", "power,power-some,power-all,power-fresh", "--time", span)...)
 	cuts := strings.Count(faults, "EIO seen after FS_IOC_SHUTDOWN")
 	t.Logf("%d power cuts of a node in %s", cuts, span)
 	require.GreaterOrEqual(t, cuts, least)
