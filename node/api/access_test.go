@@ -90,7 +90,7 @@ func guarded(t *testing.T) (*surface, bearers, *trail) {
 	authorizer, err := access.Open(access.Config{Tokens: "${file:" + path + "}"})
 	require.NoError(t, err)
 	tr := &trail{}
-	s.api.deps.Access, s.api.deps.Audit = authorizer, tr
+	s.rewire(func(d *Deps) { d.Access, d.Audit = authorizer, tr })
 	return s, tokens, tr
 }
 
@@ -194,7 +194,7 @@ func TestEachRouteAdmitsOnlyItsRoles(t *testing.T) {
 		s, tokens, _ := guarded(t)
 
 		var seen []string
-		for _, r := range s.api.table() {
+		for _, r := range s.api.routes {
 			seen = append(seen, r.pattern)
 			want, declared := mayDo[r.pattern]
 			require.True(t, declared, "%s: the matrix lists no roles for this route", r.pattern)
@@ -269,7 +269,7 @@ func TestAccessDocument(t *testing.T) {
 	old, foot, ok := strings.Cut(rest, end)
 	require.True(t, ok)
 
-	want := "\n" + matrixOf(s.api.table()) + "\n"
+	want := "\n" + matrixOf(s.api.routes) + "\n"
 	if *update {
 		require.NoError(t, os.WriteFile(path, []byte(head+begin+want+end+foot), 0o644))
 		return
@@ -281,9 +281,9 @@ func TestWithoutTokensPrivilegedRoutesRespondOnLoopbackOnly(t *testing.T) {
 	s, _, tr := guarded(t)
 	open, err := access.Open(access.Config{})
 	require.NoError(t, err)
-	s.api.deps.Access = open
+	s.rewire(func(d *Deps) { d.Access = open })
 
-	for _, r := range s.api.table() {
+	for _, r := range s.api.routes {
 		method, path, _ := strings.Cut(strings.NewReplacer("{channel}", "orders", "{id...}", "x", "{id}", "x").Replace(r.pattern), " ")
 		for _, from := range []string{"10.0.0.1:99", "[2001:db8::1]:99", "", "localhost", "[::ffff:10.0.0.1]:99"} {
 			a := s.call(method, path, "{}", "RemoteAddr: "+from, "X-Forwarded-For: 127.0.0.1")
@@ -355,7 +355,7 @@ func TestRejectionByTheExecutingNodeReturns403(t *testing.T) {
 	p := s.call("POST", ordersPath, batch("a"), batchType, "Authorization: Bearer "+tokens["producer"]).problem(403, "forbidden")
 	require.Equal(t, "no", p.Committed)
 
-	_, _, err := s.api.deps.Access.Admit(grant)
+	_, _, err := s.deps.Access.Admit(grant)
 	require.NoError(t, err, "the proposal names its caller")
 	require.Contains(t, string(grant), `"producer"`)
 	require.NotContains(t, string(grant), tokens["producer"])
@@ -368,7 +368,7 @@ func TestRejectionByTheExecutingNodeReturns403(t *testing.T) {
 func TestAnAnonymousRejectionLeavesNoRecord(t *testing.T) {
 	s := newSurface(t)
 	tr := &trail{}
-	s.api.deps.Audit = tr
+	s.rewire(func(d *Deps) { d.Audit = tr })
 	s.call("DELETE", "/v1/cluster/members/n3", "", "RemoteAddr: 192.0.2.7:5").problem(403, "forbidden")
 	require.Empty(t, tr.take())
 	s.call("DELETE", "/v1/cluster/members/n3", "")
@@ -378,7 +378,7 @@ func TestAnAnonymousRejectionLeavesNoRecord(t *testing.T) {
 func TestWithoutTokensWebPagesCannotWrite(t *testing.T) {
 	s := newSurface(t)
 	tr := &trail{}
-	s.api.deps.Audit = tr
+	s.rewire(func(d *Deps) { d.Audit = tr })
 	s.call("POST", "/v1/cluster/members/n2/demote", `{"force":true}`, "Origin: https://evil.example", "Content-Type: text/plain").problem(403, "forbidden")
 	s.call("PUT", "/v1/channels/orders", `{}`, "Host: evil.example:7070").problem(403, "forbidden")
 	s.call("GET", "/v1/cluster", "", "Host: evil.example:7070").problem(403, "forbidden")
@@ -472,7 +472,7 @@ func TestWaitingTailEndsWhenItsTokenIsNoLongerValid(t *testing.T) {
 		require.NoError(t, err)
 		path := filepath.Join(t.TempDir(), "tokens.yaml")
 		require.NoError(t, os.WriteFile(path, fmt.Appendf(nil, "tokens:\n  - {name: new, hash: %q, allow: [viewer]}\n", hash), 0o600))
-		_, err = s.api.deps.Access.Load("${file:" + path + "}")
+		_, err = s.deps.Access.Load("${file:" + path + "}")
 		require.NoError(t, err)
 
 		s.Send("orders", "secret")
@@ -484,7 +484,7 @@ func TestWaitingTailEndsWhenItsTokenIsNoLongerValid(t *testing.T) {
 // Every route except GET must be marked as a write, so that a drain waits for it.
 func TestDrainWaitsForEveryWriteRoute(t *testing.T) {
 	s, _, _ := guarded(t)
-	for _, r := range s.api.table() {
+	for _, r := range s.api.routes {
 		if r.stream { // a drain aborts a stream, which may take an hour
 			require.False(t, r.change, r.pattern)
 			continue

@@ -1,9 +1,9 @@
 // Package api serves all HTTP routes of a node. Routes, responses and problem types are public and only ever grow
 // (docs/reference/api.md).
 //
-// A request enters at ServeHTTP (routes.go), passes the checks that its row of the route table declares
-// (guard.go), and reaches a handler. Handlers are grouped by subject into small types such as ingestAPI, which
-// share a backend.
+// A request enters at ServeHTTP (serve.go), passes the checks that its row of the route table declares
+// (routes.go, guard.go), and reaches a handler. Handlers are grouped by subject into small types such as ingestAPI, each
+// with its own routes and dependencies (groups.go).
 //
 // The package limits running requests and responds to each one within its deadline, even if the body trickles in. It
 // reports every write as committed, certainly not committed, or unknown (P7). It makes no decisions about
@@ -157,6 +157,17 @@ type Deps struct {
 // API responds to requests. It is safe for concurrent use.
 type API struct {
 	*backend
+	cores     *cores.Cores
+	ingester  *ingest.Service
+	diagnosis *diagnose.Service
+	logger    *slog.Logger
+	panics    prometheus.Counter
+
+	// routes lists all routes of the HTTP port (docs/reference/api.md). Tests generate docs/reference/openapi.yaml and
+	// the matrix in docs/reference/roles.md from it.
+	routes []route
+	forSQS queueAPI
+
 	pages     *semaphore.Fair // pages of events in memory
 	responses *rate.Limiter   // limits log lines about failed requests
 	mux       *http.ServeMux
@@ -177,7 +188,7 @@ func LongestRequest(timeout time.Duration) time.Duration { return timeout + maxT
 // ?timeout=.
 func New(timeout time.Duration, deps Deps) *API {
 	a := &API{
-		backend:   &backend{deps: deps, metrics: newMetrics(deps.Metrics, deps.Cores, deps.Machine)},
+		backend:   &backend{metrics: newMetrics(deps.Metrics, deps.Cores, deps.Machine)},
 		responses: rate.NewLimiter(5, 20),
 		pages:     newPageSlots(),
 	}
@@ -185,6 +196,6 @@ func New(timeout time.Duration, deps Deps) *API {
 	a.SetTimeout(timeout)
 	a.longest = a.Longest()
 	a.drain.init()
-	a.mux = a.newMux(a.table())
+	a.wire(deps)
 	return a
 }

@@ -149,7 +149,7 @@ func TestProfilesNeedTheAdminRole(t *testing.T) {
 
 func TestOnlyViewersLearnWhyANodeIsNotReady(t *testing.T) {
 	reason := func(s *surface, header string) string {
-		s.api.deps.Ready = func() error { return errors.New("waiting for n2 at 192.0.2.7:7072") }
+		s.rewire(func(d *Deps) { d.Ready = func() error { return errors.New("waiting for n2 at 192.0.2.7:7072") } })
 		return s.call("GET", "/readyz", "", header).problem(503, "not-ready").Detail
 	}
 	s, tokens, _ := guarded(t)

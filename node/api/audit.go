@@ -12,6 +12,9 @@ import (
 	"penstock/node/audit"
 )
 
+// auditAPI lists the audit trail.
+type auditAPI struct{ *backend }
+
 const (
 	// maxReason limits the reason of an action, in bytes. maxActionReason leaves space for a prefix such as "forced: ".
 	maxReason       = 1024
@@ -64,7 +67,7 @@ func (a *backend) auditedWith(ctx context.Context, action audit.Action, do func(
 		return a.reject(ctx, action, badSpec(err.Error()))
 	}
 
-	err := a.deps.Audit.Do(ctx, action, func([16]byte) (string, string) {
+	err := a.auditor.Do(ctx, action, func([16]byte) (string, string) {
 		var detail string
 		detail, prob = do()
 		return outcomeOf(prob, detail)
@@ -90,7 +93,7 @@ func outcomeOf(prob *problem, success string) (result, detail string) {
 
 // reject records that the action was rejected with prob, and returns prob.
 func (a *backend) reject(ctx context.Context, action audit.Action, prob *problem) *problem {
-	a.deps.Audit.Reject(ctx, action, prob.Detail)
+	a.auditor.Reject(ctx, action, prob.Detail)
 	return prob
 }
 
@@ -103,7 +106,7 @@ func (a *backend) actionProblem(err error) *problem {
 	return prob
 }
 
-func (a clusterAPI) listAudit(r *http.Request) (list[apitype.AuditPage], *problem) {
+func (a auditAPI) listAudit(r *http.Request) (list[apitype.AuditPage], *problem) {
 	q, prob := auditQueryOf(r)
 	if prob != nil {
 		return list[apitype.AuditPage]{}, prob
@@ -119,16 +122,16 @@ func (a clusterAPI) listAudit(r *http.Request) (list[apitype.AuditPage], *proble
 		return list[apitype.AuditPage]{}, prob
 	}
 
-	records := a.deps.Machine.Audit(q)
+	records := a.machine.Audit(q)
 	if len(records) == 0 {
-		if err := audit.CheckAction(a.deps.Machine, r.URL.Query().Get("action")); err != nil {
+		if err := audit.CheckAction(a.machine, r.URL.Query().Get("action")); err != nil {
 			prob := badRequest(err.Error())
 			prob.Field = "action"
 			return list[apitype.AuditPage]{}, prob
 		}
 	}
 
-	page := apitype.AuditPage{Records: []apitype.AuditRecord{}, PartlyDeleted: a.deps.Machine.AuditPruned()}
+	page := apitype.AuditPage{Records: []apitype.AuditRecord{}, PartlyDeleted: a.machine.AuditPruned()}
 	switch {
 	case len(records) < q.Limit: // the last page has no cursor
 	case q.Newest:
@@ -142,7 +145,7 @@ func (a clusterAPI) listAudit(r *http.Request) (list[apitype.AuditPage], *proble
 		recordOf = audit.RecordForAdmins
 	}
 
-	cal := a.deps.Machine.Calendar()
+	cal := a.machine.Calendar()
 	return listOf(page, records, func(r fsm.AuditRecord) apitype.AuditRecord { return recordOf(r, cal) }), nil
 }
 

@@ -10,7 +10,7 @@ import (
 )
 
 func TestExactlyTheRoutesOfAdminsMayUseTheirReserve(t *testing.T) {
-	for _, r := range newSurface(t).api.table() {
+	for _, r := range newSurface(t).api.routes {
 		if r.action != "" {
 			require.Equal(t, reflect.DeepEqual(r.need.Any, needAdmin.Any), audit.AdminAction(r.action), r.pattern)
 		}

@@ -12,12 +12,21 @@ import (
 	"penstock/cluster"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/internal/accesslog"
+	"penstock/node/access"
 )
 
-// backend gives the handlers access to the node. Each group of routes is a type of its own that embeds it.
+// backend is what all groups of handlers need to read the replicated state, check a caller, and commit and audit a change.
+// Each group is a type that embeds it, and has fields for anything else that it uses.
 type backend struct {
+	nodeID    string
+	cluster   Cluster
+	machine   *fsm.Machine
+	access    *access.Authorizer
+	accessLog *accesslog.Log
+	auditor   Auditor
+
 	limit   atomic.Int64 // see timeout
-	deps    Deps
 	drain   drainState
 	metrics *metrics
 }
@@ -53,7 +62,7 @@ func (a *backend) changeContext(r *http.Request) (context.Context, context.Cance
 // channel looks up a channel. On a miss it catches up and tries again, because the channel may just have been
 // created through another node.
 func (a *backend) channel(ctx context.Context, name string) (fsm.ChannelInfo, *problem) {
-	if ch, ok := a.deps.Machine.Channel(name); ok {
+	if ch, ok := a.machine.Channel(name); ok {
 		return ch, nil
 	}
 	return a.latestChannel(ctx, name)
@@ -68,7 +77,7 @@ func (a *backend) latestChannel(ctx context.Context, name string) (fsm.ChannelIn
 
 // localChannel looks up a channel in this node's state, which may be stale.
 func (a *backend) localChannel(name string) (fsm.ChannelInfo, *problem) {
-	ch, ok := a.deps.Machine.Channel(name)
+	ch, ok := a.machine.Channel(name)
 	if !ok {
 		return fsm.ChannelInfo{}, newProblem(http.StatusNotFound, apitype.KindNoSuchChannel, "no such channel",
 			fmt.Sprintf("there is no channel %.128q", name)).notCommitted()
@@ -90,7 +99,7 @@ func (a *backend) channelOfPath(ctx context.Context, r *http.Request) (fsm.Chann
 // channelExists reports whether a channel still exists. Handlers check it after reading by name, because the
 // name may belong to a new channel by then.
 func (a *backend) channelExists(channelIndex uint64) bool {
-	_, ok := a.deps.Machine.ChannelByIndex(channelIndex)
+	_, ok := a.machine.ChannelByIndex(channelIndex)
 	return ok
 }
 
@@ -129,7 +138,7 @@ func suggestStale(prob *problem) *problem {
 // readIndex waits until this node has applied everything committed before the call. Without a leader it gives up
 // after cluster.Config.LeaderWait, like a proposal.
 func (a *backend) readIndex(ctx context.Context) *problem {
-	if _, err := a.deps.Cluster.ReadIndex(ctx); err != nil {
+	if _, err := a.cluster.ReadIndex(ctx); err != nil {
 		return readIndexProblem(err)
 	}
 	return nil
@@ -144,7 +153,7 @@ func readIndexProblem(err error) *problem {
 
 // commit commits an operator's command.
 func commit[R command.Result[R]](ctx context.Context, a *backend, c command.Command) (R, *problem) {
-	result, err := command.Commit[R](ctx, a.deps.Cluster, c)
+	result, err := command.Commit[R](ctx, a.cluster, c)
 	if err != nil {
 		return result, a.actionProblem(err)
 	}

@@ -14,7 +14,16 @@ import (
 	"penstock/node/storage/backup"
 	"penstock/node/storage/backup/archive"
 	"penstock/node/storage/backup/chain"
+	"penstock/node/storage/backup/encryption"
 )
+
+// backupAPI takes backups.
+type backupAPI struct {
+	*backend
+	backups     Backups
+	destination string
+	recipients  encryption.Recipients
+}
 
 // Backups takes backups. See backup.Source.
 type Backups interface {
@@ -29,8 +38,8 @@ var (
 // backup streams a backup. Its audit record begins before the first byte is sent, because even a partial backup reveals
 // data. The record is a success only once the last byte is sent, because the status takes it for proof of a backup.
 // A node with backup.encrypt_to encrypts it, because its operator expects that of every backup.
-func (a clusterAPI) backup(w http.ResponseWriter, r *http.Request) {
-	action := actionOf(r, "cluster.backup", r.URL.Query().Get("reason"), a.deps.NodeID)
+func (a backupAPI) backup(w http.ResponseWriter, r *http.Request) {
+	action := actionOf(r, "cluster.backup", r.URL.Query().Get("reason"), a.nodeID)
 	prob := checkReason(action.Reason, maxReason)
 	if prob != nil {
 		prob.write(w)
@@ -41,12 +50,12 @@ func (a clusterAPI) backup(w http.ResponseWriter, r *http.Request) {
 	defer cancel(nil)
 
 	started := false
-	err := a.deps.Backups.Take(ctx, backup.Requested, func(ctx context.Context, h archive.Header, write func(io.Writer) error) error {
+	err := a.backups.Take(ctx, backup.Requested, func(ctx context.Context, h archive.Header, write func(io.Writer) error) error {
 		auditCtx, cancel := a.requestContext(r)
 		defer cancel()
 
 		var sendErr error
-		auditErr := a.deps.Audit.DoLong(auditCtx, action, func() (result, detail string) {
+		auditErr := a.auditor.DoLong(auditCtx, action, func() (result, detail string) {
 			started = true
 			sendErr = a.sendBackup(ctx, w, h, write)
 
@@ -76,13 +85,13 @@ func (a clusterAPI) backup(w http.ResponseWriter, r *http.Request) {
 }
 
 // sendBackup writes the response, and returns nil only if the connection has taken all of it.
-func (a clusterAPI) sendBackup(ctx context.Context, w http.ResponseWriter, h archive.Header, write func(io.Writer) error) error {
+func (a backupAPI) sendBackup(ctx context.Context, w http.ResponseWriter, h archive.Header, write func(io.Writer) error) error {
 	w.Header().Set("Content-Type", "application/octet-stream")
-	w.Header().Set("Content-Disposition", fmt.Sprintf("attachment; filename=%q", backup.FileName(h)+a.deps.BackupRecipients.Extension()))
+	w.Header().Set("Content-Disposition", fmt.Sprintf("attachment; filename=%q", backup.FileName(h)+a.recipients.Extension()))
 	w.Header().Set("Cache-Control", "no-store")
 
 	defer interruptWrites(ctx, w)()
-	err := a.deps.BackupRecipients.Write(w, write)
+	err := a.recipients.Write(w, write)
 	if err == nil {
 		err = http.NewResponseController(w).Flush()
 	}
@@ -99,7 +108,7 @@ func (a clusterAPI) sendBackup(ctx context.Context, w http.ResponseWriter, h arc
 }
 
 // startBackup requests a full backup to the bucket. It only writes an audit record, which the leader takes as the request.
-func (a clusterAPI) startBackup(r *http.Request, in body[apitype.ReasonRequest]) (apitype.BackupStarted, *problem) {
+func (a backupAPI) startBackup(r *http.Request, in body[apitype.ReasonRequest]) (apitype.BackupStarted, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 
@@ -108,15 +117,15 @@ func (a clusterAPI) startBackup(r *http.Request, in body[apitype.ReasonRequest])
 	if prob := cmp.Or(prob, checkReason(req.Reason, maxActionReason)); prob != nil {
 		return apitype.BackupStarted{}, a.reject(ctx, action, prob)
 	}
-	if a.deps.BackupDestination == "" {
+	if a.destination == "" {
 		prob := newProblem(http.StatusConflict, apitype.KindConflict, "no backup started", "this node has no backup.s3.bucket")
 		return apitype.BackupStarted{}, a.reject(ctx, action, prob)
 	}
 
-	if prob := a.audited(ctx, action, "to "+a.deps.BackupDestination, func() *problem { return nil }); prob != nil {
+	if prob := a.audited(ctx, action, "to "+a.destination, func() *problem { return nil }); prob != nil {
 		return apitype.BackupStarted{}, prob
 	}
-	return apitype.BackupStarted{Destination: a.deps.BackupDestination}, nil
+	return apitype.BackupStarted{Destination: a.destination}, nil
 }
 
 // untilDrain returns a context that ends when the node begins to stop.

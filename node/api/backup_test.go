@@ -38,8 +38,9 @@ func TestBackupNeedsTheConsumerRoleOnEveryChannel(t *testing.T) {
 		hash, err := access.Hash(token)
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(path, []byte(`tokens: [{name: ada, hash: "`+hash+`", `+rules+`}]`), 0o600))
-		s.api.deps.Access, err = access.Open(access.Config{Tokens: "${file:" + path + "}"})
+		authorizer, err := access.Open(access.Config{Tokens: "${file:" + path + "}"})
 		require.NoError(t, err)
+		s.rewire(func(d *Deps) { d.Access = authorizer })
 
 		require.Equal(t, want, s.call("POST", "/v1/cluster/backup", "", "Authorization: Bearer "+token).code, rules)
 		require.NotEqual(t, 200, s.call("POST", "/v1/cluster/backup?channel=orders", "", "Authorization: Bearer "+token).code, rules)
@@ -54,7 +55,7 @@ func (failingTrail) DoLong(context.Context, audit.Action, func() (string, string
 
 func TestBackupSendsNothingWithoutAnAuditRecord(t *testing.T) {
 	s, tokens, _ := guarded(t)
-	s.api.deps.Audit = failingTrail{}
+	s.rewire(func(d *Deps) { d.Audit = failingTrail{} })
 	a := s.call("POST", "/v1/cluster/backup", "", "Authorization: Bearer "+tokens["all"])
 	require.GreaterOrEqual(t, a.code, 500)
 	require.NotContains(t, string(a.body), "all payloads")
@@ -80,13 +81,13 @@ func (tr *resultTrail) DoLong(_ context.Context, _ audit.Action, do func() (stri
 func TestOnlyACompleteDownloadOfABackupIsAuditedAsASuccess(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	trail := new(resultTrail)
-	s.api.deps.Audit = trail
+	s.rewire(func(d *Deps) { d.Audit = trail })
 	download := func() { s.call("POST", "/v1/cluster/backup", "", "Authorization: Bearer "+tokens["all"]) }
 
 	download()
 	require.Equal(t, fsm.AuditSuccess, trail.result)
 
-	s.api.deps.Backups = cutBackup{}
+	s.rewire(func(d *Deps) { d.Backups = cutBackup{} })
 	require.PanicsWithValue(t, http.ErrAbortHandler, download)
 	require.Equal(t, fsm.AuditFailure, trail.result)
 }

@@ -30,7 +30,7 @@ func TestATokenIsAPasswordOnlyForSendingEvents(t *testing.T) {
 		require.Equal(t, []string{`Bearer realm="penstock"`, `Basic realm="penstock"`}, a.header.Values("WWW-Authenticate"))
 	}
 
-	for _, r := range s.api.table() {
+	for _, r := range s.api.routes {
 		if r.need.Public() || r.takes == fromProducers {
 			continue
 		}
@@ -62,7 +62,7 @@ func TestTheListenerKnowsAProducerByItsPassword(t *testing.T) {
 	s, tokens, _ := guarded(t)
 	r := httptest.NewRequest("POST", ordersPath, nil)
 	r.SetBasicAuth("anyone", tokens["producer"])
-	require.Equal(t, "producer", s.api.deps.Access.Recognize(r).Name)
+	require.Equal(t, "producer", s.deps.Access.Recognize(r).Name)
 	r.Header.Set("Origin", "https://evil.example")
-	require.False(t, s.api.deps.Access.Recognize(r).Known())
+	require.False(t, s.deps.Access.Recognize(r).Known())
 }

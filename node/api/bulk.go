@@ -28,7 +28,7 @@ type bulkStep struct {
 }
 
 // bulkStepOf checks the request for a step, and audits a rejection. malformed is the problem from decoding it, if any.
-func (a *backend) bulkStepOf(ctx context.Context, r *http.Request, req apitype.PurgeRequest, malformed *problem, actionName string) (bulkStep, *problem) {
+func (a *backend) bulkStepOf(ctx context.Context, reader *logread.Reader, r *http.Request, req apitype.PurgeRequest, malformed *problem, actionName string) (bulkStep, *problem) {
 	// A cursor has its own times, so it stays valid when an age in since moves past a fixed until. Its checksum covers the
 	// times in the request.
 	selector := req.PendingSelector
@@ -49,7 +49,7 @@ func (a *backend) bulkStepOf(ctx context.Context, r *http.Request, req apitype.P
 		action:   action,
 		selector: req.PendingSelector,
 	}
-	if prob := a.checkNamed(ctx, &step); prob != nil {
+	if prob := a.checkNamed(ctx, reader, &step); prob != nil {
 		if req.DryRun {
 			return bulkStep{}, prob
 		}
@@ -69,7 +69,7 @@ func (a *backend) bulkStepOf(ctx context.Context, r *http.Request, req apitype.P
 }
 
 // checkNamed checks a selection by key, id or position. It narrows the step to the part of the log that a position needs.
-func (a *backend) checkNamed(ctx context.Context, step *bulkStep) *problem {
+func (a *backend) checkNamed(ctx context.Context, reader *logread.Reader, step *bulkStep) *problem {
 	if !step.Selection.NamesEvents() {
 		return nil
 	}
@@ -81,7 +81,7 @@ func (a *backend) checkNamed(ctx context.Context, step *bulkStep) *problem {
 	}
 
 	e := &step.emitter
-	seq, err := a.deps.Reader.SeqAt(ctx, e.ChannelIndex, step.Selection.Position)
+	seq, err := reader.SeqAt(ctx, e.ChannelIndex, step.Selection.Position)
 	if errors.Is(err, logread.ErrNoEvent) {
 		return newProblem(http.StatusNotFound, apitype.KindNotFound, "no such event",
 			fmt.Sprintf("channel %s has no event at position %s", e.Channel, step.Selection.Position)).notCommitted()
@@ -92,7 +92,7 @@ func (a *backend) checkNamed(ctx context.Context, step *bulkStep) *problem {
 	step.Last = min(step.Last, seq)
 
 	// Whether an ordered batch may lose the event depends on the batches before it.
-	if batch, _ := a.deps.Machine.BatchOf(e.EmitterRef, seq); (batch.First == batch.Last && e.Spec.Batch.Events == 1) || e.Order == spec.OrderNone {
+	if batch, _ := a.machine.BatchOf(e.EmitterRef, seq); (batch.First == batch.Last && e.Spec.Batch.Events == 1) || e.Order == spec.OrderNone {
 		step.First = step.Last
 	}
 	return nil

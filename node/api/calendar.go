@@ -32,12 +32,12 @@ func (a clusterAPI) confirmTime(r *http.Request, in body[apitype.ReasonRequest])
 		return apitype.ConfirmedTime{}, prob
 	}
 
-	cal := a.deps.Machine.Calendar()
+	cal := a.machine.Calendar()
 	if !cal.Unconfirmed() {
-		return apitype.ConfirmedTime{Time: cal.Convert(a.deps.Cluster.Now())}, nil
+		return apitype.ConfirmedTime{Time: cal.Convert(a.cluster.Now())}, nil
 	}
 
-	change, agreed := a.deps.WallClocks()
+	change, agreed := a.wallClocks()
 	if !agreed {
 		return apitype.ConfirmedTime{}, a.reject(ctx, action, timeNotConfirmed("the clocks of a majority of the voters must agree to within 5 seconds"))
 	}

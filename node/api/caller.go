@@ -31,7 +31,7 @@ func callerOf(ctx context.Context) *caller { return ctx.Value(callerKey{}).(*cal
 func actorOf(r *http.Request) string { return callerOf(r.Context()).Name }
 
 func (a *backend) whoami(r *http.Request) (apitype.Caller, *problem) {
-	return a.deps.Access.Describe(callerOf(r.Context()).Actor), nil
+	return a.access.Describe(callerOf(r.Context()).Actor), nil
 }
 
 // allowed checks the route's requirement against the current token file and time.
@@ -43,7 +43,7 @@ func stillAllowed(ctx context.Context) error { return callerOf(ctx).allowed() }
 // authorize identifies the caller and checks the route's requirement. The returned context holds the caller even after an
 // error. On success it also holds the grant for calls to other nodes.
 func (a *API) authorize(q *http.Request, r route) (ctx context.Context, err error) {
-	c := &caller{auth: a.deps.Access, need: r.need, channel: r.channelOf(q)}
+	c := &caller{auth: a.access, need: r.need, channel: r.channelOf(q)}
 	ctx = context.WithValue(q.Context(), callerKey{}, c)
 
 	// A health check must not wait for the OIDC issuer.
@@ -91,12 +91,12 @@ func (a *API) reject(w http.ResponseWriter, q *http.Request, r route, actor acce
 	closeUnread(w, q)
 
 	id := q.Header.Get(requestHeader)
-	a.deps.Logger.Debug("request rejected", "route", r.pattern, "actor", actor.Name, "request", id, "remote", q.RemoteAddr, "error", err)
+	a.logger.Debug("request rejected", "route", r.pattern, "actor", actor.Name, "request", id, "remote", q.RemoteAddr, "error", err)
 
 	switch {
 	case errors.Is(err, access.ErrForbidden):
 		if r.action != "" && actor.Known() {
-			a.deps.Audit.Reject(q.Context(), audit.Action{
+			a.auditor.Reject(q.Context(), audit.Action{
 				Actor:     actor.Name,
 				Name:      r.action,
 				RequestID: id,
@@ -144,18 +144,18 @@ func (c *caller) visibleSources() access.Sources {
 
 // mayConsume reports whether the caller may read the events of a channel.
 func (a *backend) mayConsume(r *http.Request, channel string) bool {
-	return a.deps.Access.Allow(callerOf(r.Context()).Actor, needConsumer, channel) == nil
+	return a.access.Allow(callerOf(r.Context()).Actor, needConsumer, channel) == nil
 }
 
 // isAdmin reports whether the caller has the admin role.
 func (a *backend) isAdmin(r *http.Request) bool {
-	return a.deps.Access.Allow(callerOf(r.Context()).Actor, needAdmin, "") == nil
+	return a.access.Allow(callerOf(r.Context()).Actor, needAdmin, "") == nil
 }
 
 // mayOperate returns an error unless the actor is an operator of all the channels. "" stands for the whole cluster.
 func (a *backend) mayOperate(actor access.Actor, channels ...string) error {
 	for _, channel := range channels {
-		if err := a.deps.Access.Allow(actor, needOperator, channel); err != nil {
+		if err := a.access.Allow(actor, needOperator, channel); err != nil {
 			return err
 		}
 	}
@@ -166,7 +166,7 @@ func (a *backend) mayOperate(actor access.Actor, channels ...string) error {
 // the action checks again (package peerauth), but by then a part of the request may be done.
 func (a *backend) requireOperator(ctx context.Context, action audit.Action, channels ...string) *problem {
 	if err := a.mayOperate(callerOf(ctx).Actor, channels...); err != nil {
-		a.deps.Audit.Reject(ctx, action, "forbidden")
+		a.auditor.Reject(ctx, action, "forbidden")
 		return notAllowed(err)
 	}
 	return nil

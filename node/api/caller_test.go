@@ -23,7 +23,7 @@ func (s *surface) withEntries(entries map[string]string) map[string]string {
 	}
 	auth, err := access.Open(access.Config{Tokens: "${env:T}", Getenv: func(string) string { return file }})
 	require.NoError(s.t, err)
-	s.api.deps.Access = auth
+	s.rewire(func(d *Deps) { d.Access = auth })
 	return headers
 }
 

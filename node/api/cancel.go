@@ -31,11 +31,12 @@ const (
 // cancelAPI lets producers cancel their own delayed events.
 type cancelAPI struct {
 	*backend
-	turns *semaphore.Fair
+	pending *pending.Service
+	turns   *semaphore.Fair
 }
 
-func newCancelAPI(b *backend) cancelAPI {
-	return cancelAPI{backend: b, turns: semaphore.NewFair(maxConcurrentCancels, maxConcurrentCancelsPerChannel)}
+func newCancelTurns() *semaphore.Fair {
+	return semaphore.NewFair(maxConcurrentCancels, maxConcurrentCancelsPerChannel)
 }
 
 // cancel cancels the events with one source and id, at every emitter of the channel that has a delay.
@@ -77,7 +78,7 @@ func (a cancelAPI) cancel(r *http.Request, in body[apitype.CancelRequest]) (apit
 	if prob == nil {
 		outcome = summaryOf(results)
 	}
-	a.deps.AccessLog.Add(accesslog.Record{
+	a.accessLog.Add(accesslog.Record{
 		Kind:    accesslog.Cancel,
 		Actor:   actorOf(r),
 		Channel: ch.Name,
@@ -116,7 +117,7 @@ func (a cancelAPI) eventToCancel(r *http.Request, ch fsm.ChannelInfo, req apityp
 		}
 	}
 
-	if !a.deps.Access.Sources(callerOf(r.Context()).Actor, ch.Name).Contains(source) {
+	if !a.access.Sources(callerOf(r.Context()).Actor, ch.Name).Contains(source) {
 		return "", "", notAllowed(fmt.Errorf("%w: this producer may not use the source %.128q", access.ErrForbidden, source))
 	}
 
@@ -152,7 +153,7 @@ func (a cancelAPI) cancelAt(ctx context.Context, emitters []fsm.EmitterInfo, sou
 	for i := range emitters {
 		calls.Go(func() {
 			e := &emitters[i]
-			result, err := a.deps.Pending.CancelEvent(ctx, e, source, id)
+			result, err := a.pending.CancelEvent(ctx, e, source, id)
 			if err != nil {
 				errs[i] = fmt.Errorf("emitter %s: %w", e.Emitter, err)
 				return
@@ -219,7 +220,7 @@ func (a *backend) auditedCancel(
 	ctx context.Context, action audit.Action, problemOf func(error) *problem, cancel func() (detail string, err error),
 ) *problem {
 	var cancelErr error
-	err := a.deps.Audit.Do(ctx, action, func([16]byte) (result, detail string) {
+	err := a.auditor.Do(ctx, action, func([16]byte) (result, detail string) {
 		if detail, cancelErr = cancel(); cancelErr != nil {
 			return auditResultOf(cancelErr), cancelErr.Error()
 		}

@@ -6,20 +6,36 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"time"
 
 	"penstock/client/apitype"
 	"penstock/fsm"
 	"penstock/fsm/command"
 	"penstock/internal/expr"
+	"penstock/internal/secret"
 	"penstock/internal/spec"
 	"penstock/node/audit"
 	"penstock/node/diagnose"
+	"penstock/node/ingest"
+	"penstock/node/storage/retention"
 )
 
 // channelAPI shows and changes channels and their emitters.
 type channelAPI struct {
 	*backend
-	plugins *pluginChecker
+	diagnosis *diagnose.Service
+	forecast  *retention.Forecast
+	ingester  *ingest.Service
+	plugins   *pluginChecker
+	secrets   *secret.Store
+
+	// This node's settings, which decide what a spec may ask for and which warnings it gets.
+	checkSettings func(*spec.Channel) error
+	inDataDir     func(spec.Emitter) bool
+	deadline      retention.Deadline
+	scan          time.Duration
+	oneDisk       bool
+	servesSQS     bool
 }
 
 // maxSpecBytes bounds the body of a channel's spec.
@@ -61,7 +77,7 @@ func (a channelAPI) listChannels(r *http.Request) (list[apitype.ChannelList], *p
 
 	isAdmin := a.isAdmin(r)
 	describe := func(c fsm.ChannelInfo) apitype.Channel { return a.channelOf(c, isAdmin) }
-	return listOf(apitype.ChannelList{Channels: []apitype.Channel{}}, a.deps.Machine.Channels(), describe), nil
+	return listOf(apitype.ChannelList{Channels: []apitype.Channel{}}, a.machine.Channels(), describe), nil
 }
 
 func (a channelAPI) getChannel(r *http.Request) (apitype.Channel, *problem) {
@@ -77,7 +93,7 @@ func (a channelAPI) getChannel(r *http.Request) (apitype.Channel, *problem) {
 	}
 
 	out := a.channelOf(ch, a.isAdmin(r))
-	out.Outage = outageOf(a.deps.Forecast, ch)
+	out.Outage = outageOf(a.forecast, ch)
 	return out, nil
 }
 
@@ -105,7 +121,7 @@ func (a channelAPI) putChannel(r *http.Request, in body[spec.Channel]) (putRespo
 	if err != nil {
 		return putResponse{}, a.rejectSpec(ctx, r, action, badSpec(err.Error()))
 	}
-	if err := a.deps.CheckSettings(&edit); err != nil {
+	if err := a.checkSettings(&edit); err != nil {
 		return putResponse{}, a.rejectSpec(ctx, r, action, badSpec(err.Error()))
 	}
 
@@ -126,10 +142,10 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit
 		return putResponse{}, prob
 	}
 
-	have, _ := a.deps.Machine.Channel(edit.Name)
+	have, _ := a.machine.Channel(edit.Name)
 	full, err := edit.WithKept(&have.Spec)
 	want := &full
-	if a.deps.Machine.HashesKeys() {
+	if a.machine.HashesKeys() {
 		want.DefaultKeys(&have.Spec)
 	}
 
@@ -140,7 +156,7 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit
 	if err != nil {
 		return putResponse{}, a.rejectSpec(ctx, r, action, badSpec(err.Error()))
 	}
-	if conflict := a.deps.Machine.QueueConflict(want); conflict != "" {
+	if conflict := a.machine.QueueConflict(want); conflict != "" {
 		return putResponse{}, a.rejectSpec(ctx, r, action, badSpec(conflict))
 	}
 
@@ -170,11 +186,11 @@ func (a channelAPI) applySpec(ctx context.Context, r *http.Request, action audit
 		return putResponse{}, a.rejectSpec(ctx, r, action, prob)
 	}
 
-	ch, same := a.deps.Machine.ChannelIs(want.Name, cmd.Spec)
+	ch, same := a.machine.ChannelIs(want.Name, cmd.Spec)
 	var trial diagnose.Trial
 	var advice []string
 	if !same {
-		trial = a.deps.Diagnosis.TryExpressions(ctx, have, want, a.mayConsume(r, want.Name))
+		trial = a.diagnosis.TryExpressions(ctx, have, want, a.mayConsume(r, want.Name))
 		advice = slices.Concat(trial.Warnings, a.changeWarnings(have, want))
 	}
 
@@ -314,7 +330,7 @@ func (a channelAPI) changeChannel(ctx context.Context, action audit.Action, deta
 
 	// The change is committed even if catching up fails.
 	_ = a.readIndex(ctx)
-	a.deps.Ingest.ForgetDeleted()
+	a.ingester.ForgetDeleted()
 	return result, nil
 }
 
@@ -329,7 +345,7 @@ func (a channelAPI) changeResponse(name string, result command.ChannelResult) ap
 		AbortedJobs: result.Losses.Jobs,
 	}
 
-	if ch, ok := a.deps.Machine.Channel(name); ok {
+	if ch, ok := a.machine.Channel(name); ok {
 		out.Semantics = string(ch.Spec.Semantics)
 		out.Spec = specJSON(ch.Spec.ForAdmins())
 	}

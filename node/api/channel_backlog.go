@@ -15,20 +15,20 @@ const maxBarriers = 8
 
 // checkBarriers refuses a change that needs a barrier to keep the order, if that barrier can't be set or would never open.
 func (a channelAPI) checkBarriers(have fsm.ChannelInfo, want *spec.Channel) *problem {
-	for _, b := range a.deps.Machine.BarriersFor(want) {
+	for _, b := range a.machine.BarriersFor(want) {
 		awaited := want.Name + "/" + b.Awaited
-		waiting, _ := a.deps.Machine.EmitterNamed(have.Index, b.Emitter)
-		_, parked := a.deps.Machine.Parked(b.AwaitedRef)
+		waiting, _ := a.machine.EmitterNamed(have.Index, b.Emitter)
+		_, parked := a.machine.Parked(b.AwaitedRef)
 
 		var why string
 		switch {
-		case !a.deps.Machine.SetsBarriers():
+		case !a.machine.SetsBarriers():
 			why = fmt.Sprintf("new events could overtake the backlog of emitter %s; finish the upgrade to feature level 2, which makes them "+
 				"wait, or stop the producers until penstock emitter show %s has no pending events", b.Awaited, awaited)
 		case parked > 0:
 			why = fmt.Sprintf("to keep the order across this change, emitter %s would hold all new events behind %s; first get what "+
 				"penstock dlq list %s --state parked shows delivered, or discard it", b.Emitter, humanize.Count(parked, "parked event"), awaited)
-		case len(a.deps.Machine.Barriers(waiting.EmitterRef)) >= maxBarriers:
+		case len(a.machine.Barriers(waiting.EmitterRef)) >= maxBarriers:
 			why = fmt.Sprintf("emitter %s still waits for the backlogs from before %d earlier changes, which is the limit; let them drain",
 				b.Emitter, maxBarriers)
 		default:
@@ -45,7 +45,7 @@ func (a channelAPI) checkBarriers(have fsm.ChannelInfo, want *spec.Channel) *pro
 
 // barrierWarnings names the emitters that will hold new events after a change.
 func (a channelAPI) barrierWarnings(want *spec.Channel) (out []string) {
-	for _, b := range a.deps.Machine.BarriersFor(want) {
+	for _, b := range a.machine.BarriersFor(want) {
 		out = append(out, fmt.Sprintf("to keep the order, emitter %s sends no new event until the present backlog of emitter %s has drained",
 			b.Emitter, b.Awaited))
 	}
@@ -59,8 +59,8 @@ func (a channelAPI) skipWarnings(have fsm.ChannelInfo, want *spec.Channel) (out 
 	}
 
 	for _, e := range want.Emitters {
-		old, _ := a.deps.Machine.EmitterNamed(have.Index, e.Name)
-		if _, parked := a.deps.Machine.Parked(old.EmitterRef); parked > 0 {
+		old, _ := a.machine.EmitterNamed(have.Index, e.Name)
+		if _, parked := a.machine.Parked(old.EmitterRef); parked > 0 {
 			out = append(out, fmt.Sprintf("emitter %s has %s, which on_key_failure: skip lets later events overtake; "+
 				"to keep the order, get what is parked delivered before this change", e.Name, humanize.Count(parked, "parked event")))
 		}
@@ -76,8 +76,8 @@ func (a channelAPI) wouldLose(have fsm.ChannelInfo, want *spec.Channel) map[stri
 
 	counts := map[string]uint64{}
 	for _, e := range want.Emitters {
-		old, _ := a.deps.Machine.EmitterNamed(have.Index, e.Name)
-		if n := a.deps.Machine.AttemptedEvents(old.EmitterRef); n > 0 {
+		old, _ := a.machine.EmitterNamed(have.Index, e.Name)
+		if n := a.machine.AttemptedEvents(old.EmitterRef); n > 0 {
 			counts[e.Name] = n
 		}
 	}

@@ -17,7 +17,7 @@ func (a *backend) checkBypasses(have fsm.ChannelInfo, want *spec.Channel) *probl
 
 	before, after := []*spec.Channel{&have.Spec}, []*spec.Channel{want}
 	if want.HasQueue() {
-		for _, other := range a.deps.Machine.Channels() {
+		for _, other := range a.machine.Channels() {
 			if other.Name != want.Name && other.Spec.HasQueue() {
 				before, after = append(before, &other.Spec), append(after, &other.Spec)
 			}
@@ -25,7 +25,7 @@ func (a *backend) checkBypasses(have fsm.ChannelInfo, want *spec.Channel) *probl
 	}
 
 	// Below level 2 no spec can accept a bypass, so a transform that already has one must stay open to corrections.
-	canAccept := a.deps.Machine.HashesKeys()
+	canAccept := a.machine.HashesKeys()
 	existing := spec.BypassesAmong(before)
 	for _, b := range spec.BypassesAmong(after) {
 		isSame := func(old spec.Bypass) bool {

@@ -52,18 +52,18 @@ func (a channelAPI) ifUnchanged(ctx context.Context, text []byte, compared map[s
 	}
 
 	edit, err := spec.ParseNamedJSON("", text)
-	if err != nil || compared[edit.Name] || a.deps.CheckSettings(&edit) != nil {
+	if err != nil || compared[edit.Name] || a.checkSettings(&edit) != nil {
 		return apitype.Applied{}, false
 	}
 	compared[edit.Name] = true
 
-	have, _ := a.deps.Machine.Channel(edit.Name)
+	have, _ := a.machine.Channel(edit.Name)
 	want, err := edit.WithKept(&have.Spec)
 	if err != nil {
 		return apitype.Applied{}, false
 	}
 
-	ch, same := a.deps.Machine.ChannelIs(want.Name, want.Canonical())
+	ch, same := a.machine.ChannelIs(want.Name, want.Canonical())
 	if !same {
 		return apitype.Applied{}, false
 	}

@@ -19,7 +19,7 @@ func (a channelAPI) checkInboundSecrets(ctx context.Context, have fsm.ChannelInf
 	}
 
 	unchanged := old != nil && old.Scheme == in.Scheme && slices.Equal(old.Secrets, in.Secrets)
-	if unchanged || !a.deps.Diagnosis.NoNodeCanVerify(ctx, in) {
+	if unchanged || !a.diagnosis.NoNodeCanVerify(ctx, in) {
 		return nil
 	}
 
@@ -33,9 +33,9 @@ func (a channelAPI) whyUnusable(ctx context.Context, c *spec.Channel, ref string
 	ctx, cancel := context.WithTimeout(ctx, secretCheckTimeout)
 	defer cancel()
 
-	text, err := a.deps.Secrets.Read(ctx, ref)
+	text, err := a.secrets.Read(ctx, ref)
 	if err == nil {
 		err = checkSigningKey(c, ref, text)
 	}
-	return fmt.Sprintf("on node %s: %v", a.deps.NodeID, err)
+	return fmt.Sprintf("on node %s: %v", a.nodeID, err)
 }

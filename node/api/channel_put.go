@@ -78,7 +78,7 @@ func originalTag(tag string) string { return proxiedTag.ReplaceAllString(tag, `"
 // mentionRetry adds a hint to a 412 if the channel already is as wanted. The change that the client has not seen is
 // then probably its own.
 func (a channelAPI) mentionRetry(prob *problem, want *spec.Channel) *problem {
-	if _, same := a.deps.Machine.ChannelIs(want.Name, want.Canonical()); same {
+	if _, same := a.machine.ChannelIs(want.Name, want.Canonical()); same {
 		prob.Detail += "; the channel already has this spec, perhaps from an earlier attempt of this request"
 	}
 	return prob
@@ -120,7 +120,7 @@ func removalWarnings(have fsm.ChannelInfo, want *spec.Channel) []string {
 func (a channelAPI) startWarnings(have fsm.ChannelInfo, want *spec.Channel) (out []string) {
 	// A file may still list an emitter that has finished draining, which the state machine ignores.
 	anotherDrains := slices.ContainsFunc(want.Emitters, func(e spec.Emitter) bool {
-		_, exists := a.deps.Machine.EmitterNamed(have.Index, e.Name)
+		_, exists := a.machine.EmitterNamed(have.Index, e.Name)
 		return e.Draining && exists
 	})
 	if have.Seq == 0 || !anotherDrains {
@@ -162,7 +162,7 @@ func (a channelAPI) localFileWarnings(want *spec.Channel) []string {
 		}
 
 		switch {
-		case a.deps.InDataDir(e):
+		case a.inDataDir(e):
 			out = append(out, fmt.Sprintf("emitter %s writes the only copy of its files into one node's data directory, so they are lost "+
 				"with that node; %s", e.Name, localFilesAdvice))
 		case isTemporaryDir(e.File.Directory):
@@ -183,9 +183,9 @@ func isTemporaryDir(dir string) bool {
 // installed later, or only on other nodes.
 func (a channelAPI) warnings(ctx context.Context, want *spec.Channel) []string {
 	out := a.queueWarnings(want)
-	if longest := a.deps.Deadline.LongestKeep(); a.deps.Deadline > 0 && want.Retention.Keep.Duration() > longest {
+	if longest := a.deadline.LongestKeep(); a.deadline > 0 && want.Retention.Keep.Duration() > longest {
 		out = append(out, fmt.Sprintf("retention.keep is %s, but node %s has a wal.max_age of %s, so events may be deleted after %s; shorten keep, or raise wal.max_age on all nodes",
-			want.Retention.Keep, a.deps.NodeID, spec.Duration(a.deps.Deadline), spec.Duration(longest.Truncate(time.Second))))
+			want.Retention.Keep, a.nodeID, spec.Duration(a.deadline), spec.Duration(longest.Truncate(time.Second))))
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, secretCheckTimeout)
@@ -194,10 +194,10 @@ func (a channelAPI) warnings(ctx context.Context, want *spec.Channel) []string {
 	refs := secret.References(string(want.Canonical()))
 	slices.Sort(refs)
 	for _, ref := range slices.Compact(refs) {
-		if text, err := a.deps.Secrets.Read(ctx, ref); err != nil {
-			out = append(out, fmt.Sprintf("node %s cannot read the secret %s: %v", a.deps.NodeID, ref, err))
+		if text, err := a.secrets.Read(ctx, ref); err != nil {
+			out = append(out, fmt.Sprintf("node %s cannot read the secret %s: %v", a.nodeID, ref, err))
 		} else if err := checkSigningKey(want, ref, text); err != nil {
-			out = append(out, fmt.Sprintf("node %s cannot use the secret %s for signatures: %v", a.deps.NodeID, ref, err))
+			out = append(out, fmt.Sprintf("node %s cannot use the secret %s for signatures: %v", a.nodeID, ref, err))
 		}
 		if ctx.Err() != nil {
 			break
@@ -227,15 +227,15 @@ func checkSigningKey(c *spec.Channel, ref, text string) error {
 }
 
 func (a channelAPI) queueWarnings(want *spec.Channel) (out []string) {
-	if want.HasQueue() && !a.deps.ServesSQS {
-		out = append(out, "node "+a.deps.NodeID+" has no node.sqs, so workers cannot reach a queue through it")
+	if want.HasQueue() && !a.servesSQS {
+		out = append(out, "node "+a.nodeID+" has no node.sqs, so workers cannot reach a queue through it")
 	}
 
 	for _, e := range want.Emitters {
 		if e.Queue == nil || e.Queue.Redrive == "" {
 			continue
 		}
-		if to, exists := a.deps.Machine.Queue(e.Queue.Redrive); !exists {
+		if to, exists := a.machine.Queue(e.Queue.Redrive); !exists {
 			out = append(out, fmt.Sprintf("emitter %s has no redrive until the queue %s exists", e.Name, e.Queue.Redrive))
 		} else if !to.Spec.Queue.AllowsRedriveFrom(e.Queue.Name) {
 			out = append(out, fmt.Sprintf("emitter %s has no redrive until the RedriveAllowPolicy of the queue %s allows it", e.Name, e.Queue.Redrive))
@@ -246,7 +246,7 @@ func (a channelAPI) queueWarnings(want *spec.Channel) (out []string) {
 
 func (a channelAPI) filesInDataDir(c *spec.Channel) (emitters []string) {
 	for _, e := range c.Emitters {
-		if a.deps.InDataDir(e) {
+		if a.inDataDir(e) {
 			emitters = append(emitters, e.Name)
 		}
 	}

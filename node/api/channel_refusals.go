@@ -69,7 +69,7 @@ func checkTypes(path string, old, types, accepted []string) *problem {
 
 // checkPrefixes refuses a new prefix in the channel's own types while an older node would take it literally, and reject its events.
 func (a channelAPI) checkPrefixes(have fsm.ChannelInfo, want *spec.Channel) *problem {
-	if a.deps.Machine.AdmitsByPrefix() {
+	if a.machine.AdmitsByPrefix() {
 		return nil
 	}
 
@@ -92,7 +92,7 @@ func (a channelAPI) checkSchemas(have fsm.ChannelInfo, want *spec.Channel) *prob
 		if err := schema.Misread(text); err != nil {
 			return badSpec(fmt.Sprintf("%s: %v", path, err))
 		}
-		if !a.deps.Machine.ReadsGeneratedSchemas() && !schema.FitsFirstLevel(text) {
+		if !a.machine.ReadsGeneratedSchemas() && !schema.FitsFirstLevel(text) {
 			return specConflict(path + ": a relative $id inside a schema, or a pattern that is not RE2, needs feature level 2; finish the upgrade first")
 		}
 	}
@@ -102,12 +102,12 @@ func (a channelAPI) checkSchemas(have fsm.ChannelInfo, want *spec.Channel) *prob
 // checkDirectory refuses to put a cluster's files on one node's disk, whose loss the cluster is meant to survive. A single node
 // has everything on that disk anyway, and so has "penstock dev".
 func (a channelAPI) checkDirectory(old, e *spec.Emitter) *problem {
-	if !a.deps.InDataDir(*e) || e.Accepts(spec.WarningLocalFiles) {
+	if !a.inDataDir(*e) || e.Accepts(spec.WarningLocalFiles) {
 		return nil
 	}
 
 	isUnchanged := old.File != nil && old.File.Directory == e.File.Directory
-	if isUnchanged || a.deps.OneDisk || len(a.deps.Cluster.Members()) <= 1 {
+	if isUnchanged || a.oneDisk || len(a.cluster.Members()) <= 1 {
 		return nil
 	}
 
@@ -120,7 +120,7 @@ func (a channelAPI) checkStart(have fsm.ChannelInfo, want *spec.Channel, e *spec
 	if !a.startsInThePast(have, e) {
 		return nil
 	}
-	from := a.deps.Machine.MissedFrom(have.Index, e.Start, a.deps.Cluster.Now().UnixNano())
+	from := a.machine.MissedFrom(have.Index, e.Start, a.cluster.Now().UnixNano())
 	if from == 0 {
 		return nil
 	}
@@ -132,7 +132,7 @@ func (a channelAPI) checkStart(have fsm.ChannelInfo, want *spec.Channel, e *spec
 // startsInThePast reports whether a change creates the emitter, and asks for earlier events. The state machine ignores a new
 // emitter that is draining.
 func (a channelAPI) startsInThePast(have fsm.ChannelInfo, e *spec.Emitter) bool {
-	_, exists := a.deps.Machine.EmitterNamed(have.Index, e.Name)
+	_, exists := a.machine.EmitterNamed(have.Index, e.Name)
 	return !exists && !e.Draining && e.Start != "latest"
 }
 
@@ -154,7 +154,7 @@ func backfillAdvice(c *spec.Channel, e *spec.Emitter, from uint64) string {
 func (a channelAPI) writeChecked(ctx context.Context, action audit.Action, have fsm.ChannelInfo, want *spec.Channel, put command.ChannelPut,
 ) (command.ChannelResult, *problem) {
 	reachesBack := slices.ContainsFunc(want.Emitters, func(e spec.Emitter) bool { return a.startsInThePast(have, &e) })
-	if !reachesBack || !a.deps.Machine.Allows(command.KindCheckedPut) {
+	if !reachesBack || !a.machine.Allows(command.KindCheckedPut) {
 		return a.writeSpec(ctx, action, "", have, want, put)
 	}
 

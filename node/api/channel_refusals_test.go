@@ -183,7 +183,7 @@ func TestAStartAtTheFirstPendingEventIsAccepted(t *testing.T) {
 func TestNodesOnOneDiskTakeFilesInTheDataDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
-		s.api.deps.OneDisk = true
+		s.rewire(func(d *Deps) { d.OneDisk = true })
 		s.putUnordered("", `,"emitters":[{"name":"e","kind":"file"}]`).ok(nil)
 	})
 }

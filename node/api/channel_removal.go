@@ -17,7 +17,7 @@ const drainAdvice = "; first keep the emitter and set draining: true for pending
 // have caught up with the log. A job that starts after the check is still aborted, which the result reports. Deliveries have no such
 // window, because the state machine checks them.
 func (a channelAPI) checkJobs(ctx context.Context, action audit.Action, want *spec.Channel, discard bool) *problem {
-	removal := a.deps.Machine.Removal(want)
+	removal := a.machine.Removal(want)
 	if discard || len(removal.UnfinishedJobs) == 0 {
 		return nil
 	}
@@ -26,7 +26,7 @@ func (a channelAPI) checkJobs(ctx context.Context, action audit.Action, want *sp
 
 // previewLosses adds to a dry run what the removed emitters still have, which prevents the change unless the caller discards.
 func (a channelAPI) previewLosses(preview *apitype.ChannelPreview, want *spec.Channel, discard bool) {
-	detail := a.deps.Machine.Removal(want).Describe()
+	detail := a.machine.Removal(want).Describe()
 	switch {
 	case detail == "":
 	case discard:

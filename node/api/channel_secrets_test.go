@@ -22,7 +22,7 @@ func TestViewersSeeNoLiteralQueryOrHeaderValues(t *testing.T) {
 		require.Contains(t, fmt.Sprint(shown), "https://x.example/in?k=REDACTED&")
 		require.Contains(t, fmt.Sprint(shown), "${env:A}")
 	}
-	stored, _ := s.api.deps.Machine.Channel("c")
+	stored, _ := s.deps.Machine.Channel("c")
 	require.Equal(t, 4, strings.Count(string(stored.Spec.Canonical()), "hush"), "the emitter keeps the real values")
 	s.putWebhook(`"url":"https://x.example/","headers":{"X-Auth":"REDACTED"}`).problem(400, "bad-request") // another URL
 }

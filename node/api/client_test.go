@@ -54,7 +54,7 @@ func TestTheGoClientHasACallForEachRoute(t *testing.T) {
 	}
 
 	require.NotContains(t, seen.patterns, "", "a call leads to no route")
-	for _, r := range s.api.table() {
+	for _, r := range s.api.routes {
 		require.True(t, seen.patterns[r.pattern] || notForIt.MatchString(r.pattern), "no call leads to %s", r.pattern)
 	}
 }
@@ -72,7 +72,7 @@ func TestOnlyAProducerLearnsWhoRespondsAndWhoLeads(t *testing.T) {
 	}
 	require.Equal(t, "n1 n2", names(s.call("POST", ordersPath, batch("a"), batchType).ok(nil)))
 	require.Equal(t, "n1 n2", names(s.call("POST", ordersPath, "[", batchType)), "a rejection")
-	s.api.deps.Cluster = activeNode{s.api.deps.Cluster}
+	s.rewire(func(d *Deps) { d.Cluster = activeNode{d.Cluster} })
 	require.Equal(t, "n1 n1", names(s.call("POST", ordersPath, batch("b"), batchType).ok(nil)))
 
 	s, _, _ = guarded(t)

@@ -15,7 +15,7 @@ func (a channelAPI) verifyPlugins(ctx context.Context, want *spec.Channel) *prob
 	// Release the core, because the plugins may be slow.
 	cores.Leave(ctx)
 
-	have, _ := a.deps.Machine.Channel(want.Name)
+	have, _ := a.machine.Channel(want.Name)
 	err := a.plugins.verify(ctx, &have.Spec, want)
 	switch {
 	case err == nil:
@@ -42,7 +42,7 @@ func (a channelAPI) checkConnectors(r *http.Request, in body[spec.Channel]) (api
 		return apitype.ConnectorCheck{}, prob
 	}
 
-	out := apitype.ConnectorCheck{Channel: channel.Name, Node: a.deps.NodeID}
+	out := apitype.ConnectorCheck{Channel: channel.Name, Node: a.nodeID}
 	action := actionOf(r, audit.ConnectorCheck, "", pathTargets(r)...)
 	action.Changes = channel.AuditedPlugins()
 	prob = a.audited(ctx, action, "", func() *problem {

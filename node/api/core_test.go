@@ -28,12 +28,12 @@ func gzipped(t *testing.T, text string) string {
 
 // busyCores occupies all core slots of the API until give is called.
 func (s *surface) busyCores() (give func()) {
-	s.api.deps.Cores = cores.New(1)
-	ctx := cores.Begin(context.Background(), s.api.deps.Cores, "others")
+	s.rewire(func(d *Deps) { d.Cores = cores.New(1) })
+	ctx := cores.Begin(context.Background(), s.deps.Cores, "others")
 	require.NoError(s.t, cores.Step(ctx))
 	long := make(chan struct{})
 	go func() {
-		ctx := cores.Begin(context.Background(), s.api.deps.Cores, "others")
+		ctx := cores.Begin(context.Background(), s.deps.Cores, "others")
 		_ = cores.Long(ctx, func() { <-long })
 	}()
 	synctest.Wait()
@@ -109,7 +109,7 @@ func TestNoRequestHoldsACoreWhileItsClientReads(t *testing.T) {
 			r.RemoteAddr, r.Host = "127.0.0.1:5555", "localhost:7070"
 			go s.api.ServeHTTP(client, r)
 			synctest.Wait()
-			require.Zero(t, s.api.deps.Cores.Busy(), path)
+			require.Zero(t, s.deps.Cores.Busy(), path)
 
 			close(client.reads)
 			synctest.Wait()

@@ -91,11 +91,11 @@ func tagOf(t fsm.Timeline, tagBits int) uint32 { return lowBits(crc32.ChecksumIE
 // 0.3.0 would take the tag for an ordinal, and skip events.
 func (a tailAPI) cursorAt(p event.Position) cursor {
 	c := cursor{Position: p}
-	if a.deps.Machine.NewestTimeline() == 0 {
+	if a.machine.NewestTimeline() == 0 {
 		return c
 	}
 
-	timeline, certain := a.deps.Machine.TimelineAt(c.lastRead())
+	timeline, certain := a.machine.TimelineAt(c.lastRead())
 	if !certain {
 		return c
 	}
@@ -121,13 +121,13 @@ func (a tailAPI) checkCursor(c cursor, oldest uint64) error {
 	rewound := rewoundError{first: max(oldest, 1)}
 	if c.tagBits == 0 {
 		// Without a restore, a position beyond the end is more likely to come from a reader who waits for it.
-		if a.deps.Machine.HasForked() && a.isBeyondEnd(c) {
+		if a.machine.HasForked() && a.isBeyondEnd(c) {
 			return rewound
 		}
 		return nil
 	}
 
-	timeline, certain := a.deps.Machine.TimelineAt(c.lastRead())
+	timeline, certain := a.machine.TimelineAt(c.lastRead())
 	if c.isIn(timeline) || !certain {
 		return nil
 	}
@@ -135,7 +135,7 @@ func (a tailAPI) checkCursor(c cursor, oldest uint64) error {
 	// If the reader's timeline was lost as a whole, nothing says where the two logs part. Tags can match by chance, and the
 	// earliest match skips the least.
 	for timeline.First > 0 {
-		timeline, _ = a.deps.Machine.TimelineAt(timeline.First - 1)
+		timeline, _ = a.machine.TimelineAt(timeline.First - 1)
 		if c.isIn(timeline) {
 			rewound.first = timeline.Last + 1
 		}
@@ -145,7 +145,7 @@ func (a tailAPI) checkCursor(c cursor, oldest uint64) error {
 
 // isBeyondEnd reports whether no node can have read up to a cursor. This node must be current.
 func (a tailAPI) isBeyondEnd(c cursor) bool {
-	end := a.deps.Cluster.Applied()
+	end := a.cluster.Applied()
 	if c.Ordinal == 0 {
 		end += maxTrailingRaftEntries
 	}

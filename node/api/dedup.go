@@ -40,12 +40,12 @@ func (a clusterAPI) boundDedup(r *http.Request, in body[apitype.DedupRequest]) (
 	if prob := a.readIndex(ctx); prob != nil {
 		return apitype.Dedup{}, prob
 	}
-	if now := a.deps.Machine.Dedup(); req.Bound > 0 && now.Bound == uint64(req.Bound) {
+	if now := a.machine.Dedup(); req.Bound > 0 && now.Bound == uint64(req.Bound) {
 		return dedupOf(now), nil
 	}
 
 	prob = a.audited(ctx, action, req.Bound.String(), func() *problem { return a.commitBound(ctx, req.Bound) })
-	return dedupOf(a.deps.Machine.Dedup()), prob
+	return dedupOf(a.machine.Dedup()), prob
 }
 
 func (a clusterAPI) commitBound(ctx context.Context, bound apitype.Size) *problem {

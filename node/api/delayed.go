@@ -18,6 +18,7 @@ import (
 	"penstock/node/audit"
 	"penstock/node/diagnose"
 	"penstock/node/dispatch/pending"
+	"penstock/node/storage/logread"
 )
 
 // The audited actions of operators on delayed events.
@@ -27,7 +28,11 @@ const (
 )
 
 // delayedAPI lets operators list, send and cancel the events that are not due. cancel.go has the route for producers.
-type delayedAPI struct{ *backend }
+type delayedAPI struct {
+	*backend
+	pending *pending.Service
+	reader  *logread.Reader
+}
 
 // list returns one page of a channel's delayed events, in the order in which they are due.
 func (a delayedAPI) list(r *http.Request) (apitype.DelayedPage, *problem) {
@@ -58,7 +63,7 @@ func (a delayedAPI) list(r *http.Request) (apitype.DelayedPage, *problem) {
 
 	q.Selection, q.Limit = selection, limit
 	q.Scope = fmt.Sprintf("%d %q %#v", ch.Index, query.Get("emitter"), selector)
-	page, err := a.deps.Pending.List(ctx, emitters, q)
+	page, err := a.pending.List(ctx, emitters, q)
 	if err != nil {
 		return apitype.DelayedPage{}, a.listProblem(err)
 	}
@@ -67,7 +72,7 @@ func (a delayedAPI) list(r *http.Request) (apitype.DelayedPage, *problem) {
 
 func (a delayedAPI) listProblem(err error) *problem {
 	switch {
-	case errors.Is(err, pending.ErrPaused) && a.deps.Machine.Held():
+	case errors.Is(err, pending.ErrPaused) && a.machine.Held():
 		return newProblem(http.StatusConflict, apitype.KindConflict, "not listed",
 			fsm.HeldText+"; meanwhile you can cancel delayed events, or look up one with penstock explain")
 	case errors.Is(err, pending.ErrPaused):
@@ -83,7 +88,7 @@ func (a delayedAPI) listProblem(err error) *problem {
 func (a *backend) emittersOf(ch fsm.ChannelInfo) []fsm.EmitterInfo {
 	var all []fsm.EmitterInfo
 	for _, declared := range ch.Spec.Emitters {
-		if e, ok := a.deps.Machine.EmitterNamed(ch.Index, declared.Name); ok {
+		if e, ok := a.machine.EmitterNamed(ch.Index, declared.Name); ok {
 			all = append(all, e)
 		}
 	}
@@ -132,10 +137,10 @@ func (a delayedAPI) delayedPageOf(ch fsm.ChannelInfo, page pending.Page) apitype
 		out.Next = fmt.Sprintf(listCursorFormat, next.After.Due, next.After.EmitterIndex, next.After.Seq, next.Window, next.ListID)
 	}
 
-	calendar := a.deps.Machine.Calendar()
+	calendar := a.machine.Calendar()
 	for _, d := range page.Events {
 		out.Events = append(out.Events, apitype.DelayedEvent{
-			ID:          d.ID.Text(a.deps.Machine),
+			ID:          d.ID.Text(a.machine),
 			Channel:     ch.Name,
 			Emitter:     d.Emitter,
 			Position:    apitype.Position(d.Position),
@@ -167,8 +172,8 @@ func (a delayedAPI) targetOf(ctx context.Context, r *http.Request, in body[apity
 		return nil, prob
 	}
 
-	id, known := pending.ParseID(a.deps.Machine, r.PathValue("id"))
-	e, exists := a.deps.Machine.Emitter(id.Ref)
+	id, known := pending.ParseID(a.machine, r.PathValue("id"))
+	e, exists := a.machine.Emitter(id.Ref)
 	if !known || !exists || id.Seq <= e.StartSeq {
 		return nil, a.reject(ctx, action, newProblem(http.StatusNotFound, apitype.KindNotFound, "no such delayed event",
 			fmt.Sprintf("%.64q is not the id of a delayed event; penstock delayed list prints the ids", r.PathValue("id"))).notCommitted())
@@ -179,7 +184,7 @@ func (a delayedAPI) targetOf(ctx context.Context, r *http.Request, in body[apity
 		return nil, prob
 	}
 
-	action.Targets = append(action.Targets, a.eventTargetAt(ctx, e.ChannelIndex, id.Seq)...)
+	action.Targets = append(action.Targets, a.eventTargetAt(ctx, a.reader, e.ChannelIndex, id.Seq)...)
 	return &delayedTarget{emitter: e, seq: id.Seq, action: action}, nil
 }
 
@@ -195,8 +200,8 @@ func (a delayedAPI) send(r *http.Request, in body[apitype.ReasonRequest]) (apity
 	}
 
 	var status emit.ReplayStatus
-	err := a.deps.Audit.Do(ctx, target.action, func([16]byte) (result, detail string) {
-		status = a.deps.Pending.Send(ctx, &target.emitter, target.seq)
+	err := a.auditor.Do(ctx, target.action, func([16]byte) (result, detail string) {
+		status = a.pending.Send(ctx, &target.emitter, target.seq)
 		detail = strings.TrimSuffix(string(status.State)+": "+status.Detail, ": ")
 
 		switch status.State {
@@ -214,7 +219,7 @@ func (a delayedAPI) send(r *http.Request, in body[apitype.ReasonRequest]) (apity
 		ID:       r.PathValue("id"),
 		Status:   string(status.State),
 		Detail:   status.Detail,
-		Deferred: diagnose.DeferralOf(status.Deferred, a.deps.Machine.Calendar()),
+		Deferred: diagnose.DeferralOf(status.Deferred, a.machine.Calendar()),
 	}, nil
 }
 
@@ -237,7 +242,7 @@ func (a delayedAPI) cancelOne(r *http.Request, in body[apitype.ReasonRequest]) (
 
 	out := apitype.Cancellation{Emitter: target.emitter.Emitter}
 	prob = a.auditedCancel(ctx, target.action, cancelProblem, func() (string, error) {
-		result, err := a.deps.Pending.Cancel(ctx, &target.emitter, target.seq)
+		result, err := a.pending.Cancel(ctx, &target.emitter, target.seq)
 		out.Status = cancelStatusOf(result)
 		return out.Status, err
 	})
@@ -250,7 +255,7 @@ func (a delayedAPI) cancelSelected(r *http.Request, in body[apitype.CancelSelect
 	defer cancel()
 
 	req, prob := in.decode()
-	step, prob := a.bulkStepOf(ctx, r, apitype.PurgeRequest(req), prob, actionCancelDelayed)
+	step, prob := a.bulkStepOf(ctx, a.reader, r, apitype.PurgeRequest(req), prob, actionCancelDelayed)
 	if prob != nil {
 		return apitype.CancelSelectedResult{}, prob
 	}
@@ -261,7 +266,7 @@ func (a delayedAPI) cancelSelected(r *http.Request, in body[apitype.CancelSelect
 
 	var result pending.BulkResult
 	takeStep := func() (detail string, err error) {
-		result, err = a.deps.Pending.CancelSelected(ctx, &step.emitter, step.Bulk)
+		result, err = a.pending.CancelSelected(ctx, &step.emitter, step.Bulk)
 		return fmt.Sprintf("%s cancelled (%s)", humanize.Count(result.Cancelled, "event"), selectorText(req.PendingSelector)), err
 	}
 	if req.DryRun {
@@ -305,7 +310,7 @@ func (a channelAPI) movedEvents(have fsm.ChannelInfo, want *spec.Channel) (warni
 		if i < 0 || (have.Spec.Emitters[i].Delay == e.Delay && have.Spec.Emitters[i].DeliverAt == e.DeliverAt) {
 			continue
 		}
-		if info, _ := a.deps.Machine.EmitterNamed(have.Index, e.Name); info.Pending > 0 {
+		if info, _ := a.machine.EmitterNamed(have.Index, e.Name); info.Pending > 0 {
 			warnings = append(warnings, fmt.Sprintf("emitter %s: the change of delay or deliver_at reschedules up to %s; "+
 				"those whose new time has passed are due at once", e.Name, humanize.Count(info.Pending, "waiting event")))
 		}
@@ -317,7 +322,7 @@ func (a channelAPI) movedEvents(have fsm.ChannelInfo, want *spec.Channel) (warni
 // plugin may join them.
 func (a channelAPI) keptBatches(have fsm.ChannelInfo, want *spec.Channel) (warnings []string) {
 	for _, e := range want.Emitters {
-		old, _ := a.deps.Machine.EmitterNamed(have.Index, e.Name)
+		old, _ := a.machine.EmitterNamed(have.Index, e.Name)
 		if old.Pending > 0 && e.Batch.Events > old.Spec.Batch.Events && e.Kind != spec.KindPlugin {
 			warnings = append(warnings, fmt.Sprintf("emitter %s: the larger batch.events applies only to new events, because a batch keeps "+
 				"its id and its events; that leaves out %s", e.Name, humanize.Count(old.Pending, "pending event")))
@@ -330,7 +335,7 @@ func (a channelAPI) keptBatches(have fsm.ChannelInfo, want *spec.Channel) (warni
 // also warns if none is pending, because a dry run may be reviewed long before the spec is applied.
 func (a channelAPI) expiringEvents(have fsm.ChannelInfo, want *spec.Channel) (warnings []string) {
 	for _, e := range want.Emitters {
-		old, exists := a.deps.Machine.EmitterNamed(have.Index, e.Name)
+		old, exists := a.machine.EmitterNamed(have.Index, e.Name)
 		if !exists || e.ExpireAfter == 0 {
 			continue
 		}

@@ -188,7 +188,7 @@ func TestATricklingBodyGetsAResponseWithinTheTimeout(t *testing.T) {
 			require.Equal(t, "no", p.Committed)
 		}
 		within(t, "no such channel", 5*time.Second, post(t, server.URL+"/v1/channels/none/events", newSlowBody(t, "["))).problem(404, "no-such-channel")
-		all := s.occupy("other", s.api.deps.Ingest.Config().InFlightBytes)
+		all := s.occupy("other", s.deps.Ingest.Config().InFlightBytes)
 		within(t, "overload", 5*time.Second, post(t, server.URL+ordersPath, newSlowBody(t, "["))).problem(429, "overloaded")
 		all.Leave()
 

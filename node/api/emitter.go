@@ -13,10 +13,22 @@ import (
 	"penstock/fsm"
 	"penstock/internal/spec"
 	"penstock/node/audit"
+	"penstock/node/diagnose"
+	"penstock/node/dispatch/pending"
+	"penstock/node/storage/logread"
 )
 
+// emitterAPI retries, tests and purges emitters.
+type emitterAPI struct {
+	*backend
+	diagnosis *diagnose.Service
+	pending   *pending.Service
+	plugins   *pluginChecker
+	reader    *logread.Reader
+}
+
 // emitterOfAction returns the emitter that an operator's action is for. It audits a rejection.
-func (a statusAPI) emitterOfAction(ctx context.Context, r *http.Request, in body[apitype.ReasonRequest], actionName string) (fsm.EmitterInfo, audit.Action, *problem) {
+func (a emitterAPI) emitterOfAction(ctx context.Context, r *http.Request, in body[apitype.ReasonRequest], actionName string) (fsm.EmitterInfo, audit.Action, *problem) {
 	req, prob := in.decode()
 	return a.emitterOfReason(ctx, r, req.Reason, prob, actionName)
 }
@@ -39,7 +51,7 @@ func (a *backend) emitterOfReason(ctx context.Context, r *http.Request, reason s
 	return e, action, nil
 }
 
-func (a statusAPI) retry(r *http.Request, in body[apitype.ReasonRequest]) (apitype.Retried, *problem) {
+func (a emitterAPI) retry(r *http.Request, in body[apitype.ReasonRequest]) (apitype.Retried, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 
@@ -60,8 +72,8 @@ func (a statusAPI) retry(r *http.Request, in body[apitype.ReasonRequest]) (apity
 
 	prob = a.audited(ctx, action, "", func() *problem {
 		var err error
-		defer a.deps.Diagnosis.Refresh()
-		if out, err = a.deps.Pending.Retry(ctx, e); err != nil {
+		defer a.diagnosis.Refresh()
+		if out, err = a.pending.Retry(ctx, e); err != nil {
 			return ownerProblem(err.Error())
 		}
 		return nil
@@ -75,7 +87,7 @@ func ownerProblem(detail string) *problem {
 }
 
 // test handles a request to test an emitter, and audits the outcome. It continues even if the client disconnects.
-func (a statusAPI) test(r *http.Request, in body[apitype.EmitterTestRequest]) (apitype.EmitterTest, *problem) {
+func (a emitterAPI) test(r *http.Request, in body[apitype.EmitterTestRequest]) (apitype.EmitterTest, *problem) {
 	timeout, _ := timeoutOf(r, maxReplayWait) // already validated by the guard
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), timeout)
 	defer cancel()
@@ -95,7 +107,7 @@ func (a statusAPI) test(r *http.Request, in body[apitype.EmitterTestRequest]) (a
 	}
 
 	var out apitype.EmitterTest
-	err := a.deps.Audit.Do(ctx, action, func([16]byte) (result, detail string) {
+	err := a.auditor.Do(ctx, action, func([16]byte) (result, detail string) {
 		if out, prob = a.try(ctx, e, req.Sample, a.mayConsume(r, e.Channel)); prob != nil {
 			return fsm.AuditUnknown, prob.Detail
 		}
@@ -113,8 +125,8 @@ func (a statusAPI) test(r *http.Request, in body[apitype.EmitterTestRequest]) (a
 }
 
 // checkTestSample requires the role producer, because the destination gets the sample with a valid signature.
-func (a statusAPI) checkTestSample(r *http.Request, sample *apitype.Sample) *problem {
-	if err := a.deps.Access.Allow(callerOf(r.Context()).Actor, needProducer, r.PathValue("channel")); err != nil {
+func (a emitterAPI) checkTestSample(r *http.Request, sample *apitype.Sample) *problem {
+	if err := a.access.Allow(callerOf(r.Context()).Actor, needProducer, r.PathValue("channel")); err != nil {
 		return notAllowed(err)
 	}
 	if err := checkSample(sample); err != nil {
@@ -123,12 +135,12 @@ func (a statusAPI) checkTestSample(r *http.Request, sample *apitype.Sample) *pro
 	return nil
 }
 
-func (a statusAPI) try(ctx context.Context, e fsm.EmitterInfo, sample *apitype.Sample, consumer bool) (apitype.EmitterTest, *problem) {
+func (a emitterAPI) try(ctx context.Context, e fsm.EmitterInfo, sample *apitype.Sample, consumer bool) (apitype.EmitterTest, *problem) {
 	if e.Spec.Plugin != nil {
 		return a.checkPlugin(ctx, e, consumer), nil
 	}
 
-	out, err := a.deps.Pending.Test(ctx, e, sample, consumer)
+	out, err := a.pending.Test(ctx, e, sample, consumer)
 	if err != nil {
 		return out, ownerProblem(err.Error())
 	}
@@ -137,8 +149,8 @@ func (a statusAPI) try(ctx context.Context, e fsm.EmitterInfo, sample *apitype.S
 
 // checkPlugin runs the connector's own check on this node. The channel's sources run too, because a sink compares
 // itself with what they send.
-func (a statusAPI) checkPlugin(ctx context.Context, e fsm.EmitterInfo, consumer bool) apitype.EmitterTest {
-	ch, _ := a.deps.Machine.ChannelByIndex(e.ChannelIndex)
+func (a emitterAPI) checkPlugin(ctx context.Context, e fsm.EmitterInfo, consumer bool) apitype.EmitterTest {
+	ch, _ := a.machine.ChannelByIndex(e.ChannelIndex)
 	ch.Spec.Emitters = []spec.Emitter{e.Spec}
 
 	began := time.Now()
@@ -153,7 +165,7 @@ func (a statusAPI) checkPlugin(ctx context.Context, e fsm.EmitterInfo, consumer 
 
 	out := apitype.EmitterTest{
 		OK:     len(failed) == 0,
-		Node:   a.deps.NodeID,
+		Node:   a.nodeID,
 		Took:   apitype.Duration(time.Since(began).Round(time.Millisecond)),
 		Detail: fmt.Sprintf("%d of %d steps of the connector's check passed", len(steps)-len(failed), len(steps)),
 	}

@@ -38,10 +38,10 @@ func TestEveryActionOnEventsRejectsAnEmptyFieldByName(t *testing.T) {
 		s.DeadLetters("n1", 1)
 
 		// With a separate trail, any new entry in the log is an effect of a request.
-		s.api.deps.Audit = new(trail)
+		s.rewire(func(d *Deps) { d.Audit = new(trail) })
 		before := s.Applied()
 
-		actions := slices.DeleteFunc(s.api.table(), func(r route) bool { return !actsOnEvents(r.handle.request.json) })
+		actions := slices.DeleteFunc(slices.Clone(s.api.routes), func(r route) bool { return !actsOnEvents(r.handle.request.json) })
 		require.Len(t, actions, 7)
 
 		for _, r := range actions {

@@ -67,12 +67,12 @@ func (s *surface) withAllEntrances(rights string, change func(*spec.Channel)) {
 `, sha256.Sum256([]byte(sqsclient.Token)), rights)}
 	auth, err := access.Open(access.Config{Tokens: "${env:TOKENS}", Getenv: func(name string) string { return env[name] }})
 	require.NoError(s.t, err)
-	s.api.deps.Access = auth
+	s.rewire(func(d *Deps) { d.Access = auth })
 }
 
 // ingested returns the values of penstock_node_ingest_events_total that are above 0, by result.
 func (s *surface) ingested() map[string]int {
-	families, err := s.api.deps.Gatherer.Gather()
+	families, err := s.deps.Gatherer.Gather()
 	require.NoError(s.t, err)
 	counts := map[string]int{}
 	for _, f := range families {
@@ -151,7 +151,7 @@ func TestEveryEntranceCountsARejectionTheSame(t *testing.T) {
 		"too many requests": {
 			at: producers,
 			before: func(s *surface, _ entrance) {
-				for i := range s.api.deps.Ingest.Config().InFlight {
+				for i := range s.deps.Ingest.Config().InFlight {
 					s.occupy(fmt.Sprint("other ", i), 0)
 				}
 			},
@@ -161,7 +161,7 @@ func TestEveryEntranceCountsARejectionTheSame(t *testing.T) {
 		},
 		"too many bytes": {
 			at:     producers,
-			before: func(s *surface, _ entrance) { s.occupy("other", s.api.deps.Ingest.Config().InFlightBytes) },
+			before: func(s *surface, _ entrance) { s.occupy("other", s.deps.Ingest.Config().InFlightBytes) },
 			data:   []string{"a"},
 			says:   "limits.in_flight_bytes",
 			want:   counts{"rejected": 1},

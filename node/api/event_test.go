@@ -73,7 +73,7 @@ func TestACarriedEventHasItsPositionAndADeletedOneIsGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		at := carriedOrders(s, []string{"a", "b", ""}, 1, 3)
-		s.api.deps.Explain = explain.New(s.Machine, s.api.deps.Reader, s.api.deps.Pending, s.api.deps.DeadLetters, time.Now)
+		s.rewire(func(d *Deps) { d.Explain = explain.New(s.Machine, d.Reader, d.Pending, d.DeadLetters, time.Now) })
 		require.Equal(t, command.OK, s.Report(s.Own(s.Emitter("orders", "out"), "n1"), failed(3, s.Now(), delivery.ClassTransient)))
 		got := s.eventAt(at[1])
 		require.Equal(t, "made", got.ID)

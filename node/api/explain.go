@@ -12,12 +12,24 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/calendar"
+	"penstock/node/diagnose"
+	"penstock/node/dispatch/deadletter"
 	"penstock/node/explain"
+	"penstock/node/search"
 	"penstock/node/storage/logread"
 )
 
+// eventAPI finds events in the log, and says what became of them.
+type eventAPI struct {
+	*backend
+	deadLetters *deadletter.Service
+	diagnosis   *diagnose.Service
+	explainer   *explain.Service
+	searcher    *search.Service
+}
+
 // explain finds the events with an id.
-func (a channelAPI) explain(r *http.Request) (list[apitype.Explained], *problem) {
+func (a eventAPI) explain(r *http.Request) (list[apitype.Explained], *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 
@@ -27,8 +39,8 @@ func (a channelAPI) explain(r *http.Request) (list[apitype.Explained], *problem)
 	}
 
 	query := r.URL.Query()
-	cal := a.deps.Machine.Calendar()
-	until, err := stampIn(query, "until", a.deps.Cluster.Now(), cal)
+	cal := a.machine.Calendar()
+	until, err := stampIn(query, "until", a.cluster.Now(), cal)
 	if err != nil {
 		return list[apitype.Explained]{}, badRequest(err.Error())
 	}
@@ -54,7 +66,7 @@ func (a channelAPI) explain(r *http.Request) (list[apitype.Explained], *problem)
 		return list[apitype.Explained]{}, prob
 	}
 
-	out, err := a.deps.Explain.Event(ctx, q)
+	out, err := a.explainer.Event(ctx, q)
 	if stopped, ok := errors.AsType[*explain.NotReachedError](err); ok {
 		return list[apitype.Explained]{}, notReached(id, cal.Cursor(stopped.Stamp))
 	}
@@ -68,7 +80,7 @@ func (a channelAPI) explain(r *http.Request) (list[apitype.Explained], *problem)
 		return list[apitype.Explained]{}, readProblem(err)
 	}
 
-	a.deps.Diagnosis.AddAttempts(ctx, out.Events...)
+	a.diagnosis.AddAttempts(ctx, out.Events...)
 	return listOf(apitype.Explained{Events: []apitype.ExplainedEvent{}, Incomplete: out.Incomplete}, out.Events, itself), nil
 }
 
@@ -105,7 +117,7 @@ func notReached(id, at string) *problem {
 }
 
 // eventAt explains the event at a position. Its scan for outcomes is short by default, because a person waits for it.
-func (a channelAPI) eventAt(r *http.Request) (apitype.Event, *problem) {
+func (a eventAPI) eventAt(r *http.Request) (apitype.Event, *problem) {
 	p, err := event.ParsePosition(r.PathValue("position"))
 	if err != nil {
 		return apitype.Event{}, badRequest(fmt.Sprintf("position %.64q: want INDEX.ORD, such as 1207.0", r.PathValue("position")))
@@ -131,7 +143,7 @@ func (a channelAPI) eventAt(r *http.Request) (apitype.Event, *problem) {
 	if prob := waitForCore(ctx); prob != nil {
 		return apitype.Event{}, prob
 	}
-	out, err := a.deps.Explain.EventAt(ctx, ch, p, q)
+	out, err := a.explainer.EventAt(ctx, ch, p, q)
 	switch {
 	case !a.channelExists(ch.Index):
 		return apitype.Event{}, deleted()
@@ -139,7 +151,7 @@ func (a channelAPI) eventAt(r *http.Request) (apitype.Event, *problem) {
 		return apitype.Event{}, positionProblem(ch, p, err)
 	}
 
-	a.deps.Diagnosis.AddAttempts(ctx, out.ExplainedEvent)
+	a.diagnosis.AddAttempts(ctx, out.ExplainedEvent)
 	return out, nil
 }
 

@@ -68,7 +68,7 @@ func TestExportOfOneNodeLeavesOutRecordsFromAnotherHistory(t *testing.T) {
 		own := dlq.Record{ID: letter.ID, State: dlq.Dead, EmitterRef: letter.EmitterRef, Seq: letter.Seq, Position: letter.Position}
 		foreign := own
 		foreign.ID = "255238ad639fd972f98dafde5b2a0e24"
-		require.NoError(t, s.api.deps.Volume.Append(t.Context(), []dlq.Record{foreign, own}))
+		require.NoError(t, s.deps.Volume.Append(t.Context(), []dlq.Record{foreign, own}))
 
 		text, err := s.downloadExport(t, "?all_nodes=0")
 		require.NoError(t, err)

@@ -13,13 +13,13 @@ import (
 // requireEnabled rejects a command above the cluster's feature level, and names the members that keep the level
 // down. The leader checks again, but it may run an older version.
 func (b *backend) requireEnabled(c command.Command, title string) *problem {
-	err := b.deps.Machine.CheckEnabled(command.Encode(c))
+	err := b.machine.CheckEnabled(command.Encode(c))
 	if err == nil {
 		return nil
 	}
 
 	var behind []string
-	for _, m := range b.deps.Cluster.Members() {
+	for _, m := range b.cluster.Members() {
 		if m.FeatureLimit() < fsm.FeatureLevel {
 			behind = append(behind, m.ID)
 		}

@@ -12,7 +12,7 @@ import (
 )
 
 // gapRoute returns the route by which an operator skips the gap of a source, or has it checked again.
-func (a channelAPI) gapRoute(verb string, skip bool) route {
+func (a sourceAPI) gapRoute(verb string, skip bool) route {
 	return route{
 		pattern: "POST /v1/sources/{channel}/{source}/" + verb,
 		need:    needOperator,
@@ -26,7 +26,7 @@ func (a channelAPI) gapRoute(verb string, skip bool) route {
 	}
 }
 
-func (a channelAPI) decideGap(r *http.Request, in body[apitype.ReasonRequest], verb string, skip bool) (apitype.GapDecision, *problem) {
+func (a sourceAPI) decideGap(r *http.Request, in body[apitype.ReasonRequest], verb string, skip bool) (apitype.GapDecision, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 
@@ -45,13 +45,13 @@ func (a channelAPI) decideGap(r *http.Request, in body[apitype.ReasonRequest], v
 		return apitype.GapDecision{}, a.reject(ctx, action, prob)
 	}
 
-	source, _ := a.deps.Machine.Source(owned.Ref.EmitterIndex)
+	source, _ := a.machine.Source(owned.Ref.EmitterIndex)
 	if source.Gap == (fsm.Gap{}) {
 		return apitype.GapDecision{}, a.reject(ctx, action, noGap(fmt.Sprintf("source %s/%s has not stopped at a gap", response.Channel, response.Source)))
 	}
 
 	// Viewers can read the audit trail, so the detail must not quote the plugin.
-	found := a.deps.Machine.Calendar().Time(source.Gap.FoundAt).Format(time.RFC3339)
+	found := a.machine.Calendar().Time(source.Gap.FoundAt).Format(time.RFC3339)
 	detail := fmt.Sprintf("the gap was found at %s, behind %d events of the source", found, source.Accepted)
 
 	return response, a.audited(ctx, action, detail, func() *problem {

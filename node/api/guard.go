@@ -63,7 +63,7 @@ func (a *API) guard(r route) http.Handler {
 
 		// Heavy work in the handler takes one of a few CPU slots, so that Raft's heartbeats stay on time. offCore releases
 		// the slot before the response is written, because a slow client would otherwise hold it.
-		ctx = cores.Begin(ctx, a.deps.Cores, caller.Name)
+		ctx = cores.Begin(ctx, a.cores, caller.Name)
 		defer cores.Leave(ctx)
 		w = &offCore{ResponseWriter: w, ctx: ctx}
 
@@ -178,7 +178,7 @@ func (a *API) bound(w http.ResponseWriter, q *http.Request, r route) {
 
 	maxBytes := r.body
 	if maxBytes == eventsBody {
-		maxBytes = int64(a.deps.Ingest.Limits().BodyBytes) + maxWireExtra
+		maxBytes = int64(a.ingester.Limits().BodyBytes) + maxWireExtra
 	}
 	q.Body = http.MaxBytesReader(w, q.Body, maxBytes)
 

@@ -55,11 +55,11 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // surface is an API over a bed. Its requests come from loopback unless they say otherwise.
 type surface struct {
 	*testbed.Bed
-	t   testing.TB
-	api *API
+	t    testing.TB
+	api  *API
+	deps Deps
 
-	routes       []route // with stubs
-	duringReport func()  // runs while the node writes its report for the findings
+	duringReport func() // runs while the node writes its report for the findings
 }
 
 var errNotReady = errors.New("catching up")
@@ -140,7 +140,7 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 	registry.MustRegister(diagnosis)
 	panics := prometheus.NewCounter(prometheus.CounterOpts{Name: "penstock_node_panics_total"})
 	registry.MustRegister(panics)
-	s.api = New(cfg.Timeout, Deps{
+	s.deps = Deps{
 		Pending:       deliveries,
 		Catalog:       catalog,
 		Diagnosis:     diagnosis,
@@ -171,12 +171,19 @@ func surfaceOn(t testing.TB, b *testbed.Bed, change ...func(*limits)) *surface {
 		Metrics:       registry,
 		Panics:        panics,
 		Logger:        slog.New(slog.DiscardHandler),
-	})
+	}
+	s.api = New(cfg.Timeout, s.deps)
 	return s
 }
 
+// rewire replaces parts of the node, and undoes stubs. No request may be running.
+func (s *surface) rewire(change func(*Deps)) {
+	change(&s.deps)
+	s.api.wire(s.deps)
+}
+
 // reserved returns the running requests of producers, and their reserved bytes.
-func (s *surface) reserved() (requests int, bytes int64) { return s.api.deps.Ingest.Producers.Load() }
+func (s *surface) reserved() (requests int, bytes int64) { return s.deps.Ingest.Producers.Load() }
 
 func (s *surface) requireNothingReserved() {
 	s.t.Helper()
@@ -187,11 +194,9 @@ func (s *surface) requireNothingReserved() {
 
 // stub replaces the handler of a route.
 func (s *surface) stub(pattern string, h http.HandlerFunc) {
-	if s.routes == nil {
-		s.routes = s.api.table()
-	}
-	s.routes[slices.IndexFunc(s.routes, func(r route) bool { return r.pattern == pattern })].handle.serve = h
-	s.api.mux = s.api.newMux(s.routes)
+	routes := s.api.routes
+	routes[slices.IndexFunc(routes, func(r route) bool { return r.pattern == pattern })].handle.serve = h
+	s.api.mux = s.api.newMux(routes)
 }
 
 func orders() spec.Channel {

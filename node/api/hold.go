@@ -33,11 +33,11 @@ func (a clusterAPI) resume(r *http.Request, in body[apitype.ReasonRequest]) (api
 	}
 
 	// No cluster is held below the command's feature level, so this also keeps it from older nodes.
-	if !a.deps.Machine.Held() {
+	if !a.machine.Held() {
 		return apitype.Resumed{}, nil
 	}
 
-	defer a.deps.Diagnosis.Refresh()
+	defer a.diagnosis.Refresh()
 	return apitype.Resumed{WasHeld: true}, a.audited(ctx, action, "", func() *problem {
 		_, prob := a.commitPlain(ctx, command.Hold{Held: false})
 		return prob

@@ -54,7 +54,7 @@ func (a inboundAPI) probe(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 
-	reply, err := a.deps.Ingest.ProbeWebhook(ctx, r.PathValue("channel"), queryOf(r))
+	reply, err := a.ingester.ProbeWebhook(ctx, r.PathValue("channel"), queryOf(r))
 	if err != nil {
 		a.unauthenticatedProblem(err).forSender().write(w)
 		return
@@ -72,7 +72,7 @@ func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 
-	ch, err := a.deps.Ingest.WebhookChannel(ctx, r.PathValue("channel"))
+	ch, err := a.ingester.WebhookChannel(ctx, r.PathValue("channel"))
 	if err != nil {
 		return a.unauthenticatedProblem(err)
 	}
@@ -81,7 +81,7 @@ func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
 	defer close(upload.left)
 
 	freeCapacity := func() bool { return upload.freeCapacity(ctx) }
-	request, err := a.deps.Ingest.EnterWebhook(address, freeCapacity)
+	request, err := a.ingester.EnterWebhook(address, freeCapacity)
 	if err != nil {
 		return a.unauthenticatedProblem(err)
 	}
@@ -89,7 +89,7 @@ func (a inboundAPI) serve(w http.ResponseWriter, r *http.Request) *problem {
 
 	webhook := inbound.Request{Header: r.Header, Query: r.URL.RawQuery}
 	err = upload.read(func() error {
-		return readWebhook(&webhook, uploadBody{request.Body(ctx, r.Body), ctx, upload}, a.deps.Ingest.Limits())
+		return readWebhook(&webhook, uploadBody{request.Body(ctx, r.Body), ctx, upload}, a.ingester.Limits())
 	})
 	if err != nil {
 		return a.readProblem(w, err)

@@ -41,7 +41,7 @@ func TestInboundWebhooksOfOneIPv6NetworkHaveOneQuota(t *testing.T) {
 	s := newSurface(t)
 	s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeGitHub}, "x")
 	for capacity := true; capacity; {
-		_, capacity = s.api.deps.Ingest.Webhooks.Enter("2001:db8::/64")
+		_, capacity = s.deps.Ingest.Webhooks.Enter("2001:db8::/64")
 	}
 	signature := "X-Hub-Signature-256: sha256=" + hexMAC("x", "{}")
 	s.call("POST", inboundPath, "{}", jsonType, signature, "RemoteAddr: [2001:db8::7]:1").problem(503, "overloaded")

@@ -66,7 +66,7 @@ func TestACompressedWebhookMayBeSignedInEitherForm(t *testing.T) {
 	send(gzipped(t, bomb), bomb).problem(413, "too-large")
 
 	require.Equal(t, []string{small, large, small}, s.stored(func(e event.Event) string { return string(e.Data) }))
-	requests, reserved := s.api.deps.Ingest.Webhooks.Load()
+	requests, reserved := s.deps.Ingest.Webhooks.Load()
 	require.Zero(t, int64(requests)+reserved)
 }
 

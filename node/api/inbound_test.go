@@ -283,7 +283,7 @@ func TestInboundOpensNothingElse(t *testing.T) {
 	s.call("POST", ordersPath, "{}", jsonType, "X-Hub-Signature-256: sha256="+hexMAC("x", "{}")).problem(401, "unauthorized")
 
 	for i, capacity := 0, true; capacity; i++ {
-		_, capacity = s.api.deps.Ingest.Webhooks.Enter(fmt.Sprint("unauthenticated caller ", i))
+		_, capacity = s.deps.Ingest.Webhooks.Enter(fmt.Sprint("unauthenticated caller ", i))
 	}
 	s.fromGitHub("x", "{}").problem(503, "overloaded")
 	s.call("POST", ordersPath, "{}", jsonType, "Authorization: Bearer "+tokens["producer"]).ok(nil)
@@ -318,7 +318,7 @@ func TestAStalledUploadGivesWayToASignedWebhook(t *testing.T) {
 			s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeGitHub}, "x")
 			unauthenticated := bubble.Dial(t, s.serve().Listener.Addr().String())
 			fmt.Fprintf(unauthenticated, "POST %s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\n\r\n{", inboundPath)
-			require.Eventually(t, func() bool { _, bytes := s.api.deps.Ingest.Webhooks.Load(); return bytes > 0 }, time.Minute, time.Millisecond)
+			require.Eventually(t, func() bool { _, bytes := s.deps.Ingest.Webhooks.Load(); return bytes > 0 }, time.Minute, time.Millisecond)
 			time.Sleep(uploadGrace)
 
 			s.call("POST", inboundPath, "{}", jsonType, "X-Hub-Signature-256: sha256="+hexMAC("x", "{}"), "RemoteAddr: 127.0.0.1:1").ok(nil)

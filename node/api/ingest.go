@@ -15,12 +15,17 @@ import (
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/fsm/command"
+	"penstock/node/diagnose"
 	"penstock/node/ingest"
 	"penstock/node/ingest/intake"
 )
 
 // ingestAPI reads the requests of producers, and hands their events to ingest.Service.
-type ingestAPI struct{ *backend }
+type ingestAPI struct {
+	*backend
+	diagnosis *diagnose.Service
+	ingester  *ingest.Service
+}
 
 // ingest accepts all events of a request or none. It returns 200 only after an fsync on a majority (P1), because the
 // response is built from the result of applying the request's log entry, and the leader applies an entry only once it is
@@ -29,7 +34,7 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 	a.nameLeader(w.Header())
 
 	// Enter before reading the body, so that a full node or an exhausted quota costs no parsing.
-	request, err := a.deps.Ingest.Enter(r.Context(), ingest.Producer{Actor: callerOf(r.Context()).Actor, Access: a.deps.Access})
+	request, err := a.ingester.Enter(r.Context(), ingest.Producer{Actor: callerOf(r.Context()).Actor, Access: a.access})
 	if err != nil {
 		a.ingestProblem(err).write(w)
 		return
@@ -49,7 +54,7 @@ func (a ingestAPI) ingest(w http.ResponseWriter, r *http.Request) {
 	// A response that lists events can be large, so the request stays admitted while it is written. slowReaderGuard keeps
 	// a client that doesn't read from holding that capacity while other producers need it.
 	if len(response.Events) > 0 || response.Conflicts > 0 {
-		writeJSON(&slowReaderGuard{ResponseWriter: w, needed: a.deps.Ingest.Producers.Crowded}, response)
+		writeJSON(&slowReaderGuard{ResponseWriter: w, needed: a.ingester.Producers.Crowded}, response)
 		return
 	}
 
@@ -81,7 +86,7 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 		return nil, prob
 	}
 
-	upload, err := event.ReadHTTP(r.Header, request.Body(ctx, r.Body), a.deps.Ingest.Limits(), intake.Defaults(&ch.Spec, time.Time{}))
+	upload, err := event.ReadHTTP(r.Header, request.Body(ctx, r.Body), a.ingester.Limits(), intake.Defaults(&ch.Spec, time.Time{}))
 	if err != nil {
 		request.RejectBody(ctx)
 		return nil, a.uploadProblem(w, err)
@@ -117,8 +122,8 @@ func (a ingestAPI) accept(ctx context.Context, w http.ResponseWriter, r *http.Re
 // receivingChannel looks up the channel of a producer's request, unless the cluster is held. It catches up before it rejects the
 // request, so that no node does that after the channel was created or the cluster resumed.
 func (a ingestAPI) receivingChannel(ctx context.Context, name string) (fsm.ChannelInfo, *problem) {
-	if !a.deps.Machine.Held() {
-		if ch, ok := a.deps.Machine.Channel(name); ok {
+	if !a.machine.Held() {
+		if ch, ok := a.machine.Channel(name); ok {
 			return ch, nil
 		}
 	}
@@ -126,7 +131,7 @@ func (a ingestAPI) receivingChannel(ctx context.Context, name string) (fsm.Chann
 	if prob := a.readIndex(ctx); prob != nil {
 		return fsm.ChannelInfo{}, prob
 	}
-	if a.deps.Machine.Held() {
+	if a.machine.Held() {
 		return fsm.ChannelInfo{}, a.ingestProblem(ingest.ErrHeld)
 	}
 	return a.localChannel(name)
@@ -147,7 +152,7 @@ func (a ingestAPI) readProblem(w http.ResponseWriter, err error) *problem {
 	w.Header().Set("Connection", "close")
 	switch {
 	case errors.Is(err, ingest.ErrNoCapacity):
-		return a.ingestProblem(a.deps.Ingest.NoCapacityError())
+		return a.ingestProblem(a.ingester.NoCapacityError())
 	case isBusy(err):
 		return busy(err)
 	}

@@ -9,12 +9,12 @@ import (
 // nameLeader lets a producer find the leader among its own addresses, which saves the forwarding. It gives ids and no
 // addresses, because a node cannot know how a producer reaches the others.
 func (a ingestAPI) nameLeader(h http.Header) {
-	h[apitype.HeaderNode] = []string{a.deps.NodeID}
+	h[apitype.HeaderNode] = []string{a.nodeID}
 
 	// Ask IsLeader first, because the active node of a bucket has a different name as a cluster member.
-	if a.deps.Cluster.IsLeader() {
-		h[apitype.HeaderLeader] = []string{a.deps.NodeID}
-	} else if leader := a.deps.Cluster.Leader(); leader != "" {
+	if a.cluster.IsLeader() {
+		h[apitype.HeaderLeader] = []string{a.nodeID}
+	} else if leader := a.cluster.Leader(); leader != "" {
 		h[apitype.HeaderLeader] = []string{leader}
 	}
 }

@@ -248,7 +248,7 @@ func TestAdmissionRejectsAtOnceAndReleasesItsReservation(t *testing.T) {
 
 // occupy admits a request of another caller.
 func (s *surface) occupy(caller string, bytes int64) *ingest.Reservation {
-	held, ok := s.api.deps.Ingest.Producers.Enter(caller)
+	held, ok := s.deps.Ingest.Producers.Enter(caller)
 	require.True(s.t, ok)
 	require.True(s.t, held.Resize(bytes))
 	return &held
@@ -319,7 +319,7 @@ func TestSingleBodyIsAdmittedAboveTheInFlightLimit(t *testing.T) {
 	noise := make([]byte, 48_000)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(noise)
 	whole := batch("a=" + hex.EncodeToString(noise))
-	whole += strings.Repeat(" ", s.api.deps.Ingest.Config().Limits.BodyBytes-len(whole))
+	whole += strings.Repeat(" ", s.deps.Ingest.Config().Limits.BodyBytes-len(whole))
 	s.call("POST", ordersPath, zipped(t, whole), batchType, "Content-Encoding: gzip").ok(nil)
 	r := httptest.NewRequest("POST", ordersPath, io.MultiReader(strings.NewReader(whole))) // of unknown length
 	r.RemoteAddr, r.Host = "127.0.0.1:5555", "localhost:7070"
@@ -433,8 +433,8 @@ func TestNoNewEventsWhileTooMuchIsUndelivered(t *testing.T) {
 		require.Contains(t, p.Detail, "billing")
 		require.Equal(t, "no", p.Committed)
 
-		orders, _ := s.api.deps.Machine.Channel("orders")
-		_, rejected := s.api.deps.Ingest.EncodeRecords(t.Context(), nil, orders, nil, new(ingest.Conflicts))
+		orders, _ := s.deps.Machine.Channel("orders")
+		_, rejected := s.deps.Ingest.EncodeRecords(t.Context(), nil, orders, nil, new(ingest.Conflicts))
 		require.ErrorContains(t, rejected, "billing", "a source must wait too")
 	})
 }

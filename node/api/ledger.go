@@ -8,8 +8,11 @@ import (
 	"penstock/node/diagnose"
 )
 
+// ledgerAPI accounts for the events of channels.
+type ledgerAPI struct{ *backend }
+
 // ledger returns a channel's counts. All of them belong to the same applied index (I5).
-func (a channelAPI) ledger(r *http.Request) (apitype.Ledger, *problem) {
+func (a ledgerAPI) ledger(r *http.Request) (apitype.Ledger, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 
@@ -29,7 +32,7 @@ func (a channelAPI) ledger(r *http.Request) (apitype.Ledger, *problem) {
 }
 
 // ledgers returns the ledger of every channel. It leaves out a channel that is deleted while the client reads.
-func (a channelAPI) ledgers(r *http.Request) (list[apitype.LedgerList], *problem) {
+func (a ledgerAPI) ledgers(r *http.Request) (list[apitype.LedgerList], *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 
@@ -40,7 +43,7 @@ func (a channelAPI) ledgers(r *http.Request) (list[apitype.LedgerList], *problem
 		return list[apitype.LedgerList]{}, prob
 	}
 
-	channels := a.deps.Machine.Channels()
+	channels := a.machine.Channels()
 	return list[apitype.LedgerList]{apitype.LedgerList{Ledgers: []apitype.Ledger{}}, func(yield func(any) bool) {
 		for _, ch := range channels {
 			if l, ok := a.ledgerOf(ch); ok && !yield(l) {
@@ -51,10 +54,10 @@ func (a channelAPI) ledgers(r *http.Request) (list[apitype.LedgerList], *problem
 }
 
 // ledgerOf returns a channel's ledger, or false if the channel was deleted.
-func (a channelAPI) ledgerOf(ch fsm.ChannelInfo) (apitype.Ledger, bool) {
+func (a ledgerAPI) ledgerOf(ch fsm.ChannelInfo) (apitype.Ledger, bool) {
 	// Read the applied index first, so that the ledger is at least this recent.
-	applied := a.deps.Cluster.Applied()
-	l, ok := a.deps.Machine.LedgerOf(ch.Name)
+	applied := a.cluster.Applied()
+	l, ok := a.machine.LedgerOf(ch.Name)
 	if !ok || !a.channelExists(ch.Index) {
 		return apitype.Ledger{}, false
 	}
@@ -68,7 +71,7 @@ func (a channelAPI) ledgerOf(ch fsm.ChannelInfo) (apitype.Ledger, bool) {
 		Emitters:     []apitype.LedgerRow{},
 	}
 	for _, e := range l.Rows {
-		row, _ := diagnose.LedgerRow(a.deps.Machine, ch.Index, e)
+		row, _ := diagnose.LedgerRow(a.machine, ch.Index, e)
 		out.Balanced = out.Balanced && row.Balanced
 		out.Emitters = append(out.Emitters, row)
 	}

@@ -15,7 +15,7 @@ import (
 const maxLookupBytes = 4 << 20
 
 // lookUp finds many events and dead letters at once, for a caller that is about to act on them.
-func (a channelAPI) lookUp(r *http.Request, in body[apitype.LookupRequest]) (apitype.LookedUp, *problem) {
+func (a eventAPI) lookUp(r *http.Request, in body[apitype.LookupRequest]) (apitype.LookedUp, *problem) {
 	out := apitype.LookedUp{Events: []apitype.EventsWithID{}, DeadLetters: []apitype.LetterEmitter{}}
 	req, prob := in.decode()
 	if prob != nil {
@@ -28,8 +28,8 @@ func (a channelAPI) lookUp(r *http.Request, in body[apitype.LookupRequest]) (api
 		return out, badRequest("channel: required with event_ids")
 	}
 
-	cal := a.deps.Machine.Calendar()
-	until, err := stampIn(url.Values{"until": {req.Until}}, "until", a.deps.Cluster.Now(), cal)
+	cal := a.machine.Calendar()
+	until, err := stampIn(url.Values{"until": {req.Until}}, "until", a.cluster.Now(), cal)
 	if err != nil {
 		return out, badRequest(err.Error())
 	}
@@ -42,7 +42,7 @@ func (a channelAPI) lookUp(r *http.Request, in body[apitype.LookupRequest]) (api
 	}
 
 	for _, id := range req.DeadLetterIDs {
-		if found := a.deps.DeadLetters.Find(id); found.Open {
+		if found := a.deadLetters.Find(id); found.Open {
 			out.DeadLetters = append(out.DeadLetters, apitype.LetterEmitter{ID: id, Channel: found.Letter.Channel, Emitter: found.Letter.Emitter})
 		}
 	}
@@ -54,7 +54,7 @@ func (a channelAPI) lookUp(r *http.Request, in body[apitype.LookupRequest]) (api
 	if prob != nil {
 		return out, prob
 	}
-	events, nextUntil, err := a.deps.Explain.Many(ctx, explain.ManyQuery{ChannelIndex: ch.Index, Emitter: req.Emitter, IDs: req.EventIDs, Until: until})
+	events, nextUntil, err := a.explainer.Many(ctx, explain.ManyQuery{ChannelIndex: ch.Index, Emitter: req.Emitter, IDs: req.EventIDs, Until: until})
 	if errors.Is(err, explain.ErrTooManyDeliveries) {
 		return out, badRequest(err.Error())
 	}

@@ -25,12 +25,12 @@ func (a clusterAPI) addMember(r *http.Request, in body[apitype.MemberRequest]) (
 	}
 
 	if req.IfRunning && !a.isRunningOrMember(req.ID) {
-		detail := fmt.Sprintf("%.64s is not running, or %s cannot see it, so it was not joined", req.ID, a.deps.NodeID)
+		detail := fmt.Sprintf("%.64s is not running, or %s cannot see it, so it was not joined", req.ID, a.nodeID)
 		return apitype.MemberChanged{}, newProblem(http.StatusConflict, apitype.KindConflict, "members not changed", detail).notCommitted()
 	}
 
-	join := keepsHistory(func(ctx context.Context) error { return a.deps.Cluster.AddNonvoter(ctx, req.ID) })
-	promote := keepsHistory(func(ctx context.Context) error { return a.deps.Cluster.Promote(ctx, req.ID) })
+	join := keepsHistory(func(ctx context.Context) error { return a.cluster.AddNonvoter(ctx, req.ID) })
+	promote := keepsHistory(func(ctx context.Context) error { return a.cluster.Promote(ctx, req.ID) })
 
 	switch req.Suffrage {
 	case "", "nonvoter":
@@ -62,7 +62,7 @@ func (a clusterAPI) addMember(r *http.Request, in body[apitype.MemberRequest]) (
 func (a clusterAPI) isRunningOrMember(id string) bool {
 	isRunning := func(o cluster.Outsider) bool { return o.ID == id && o.Health == cluster.HealthAlive }
 	isMember := func(m cluster.Member) bool { return m.ID == id }
-	return slices.ContainsFunc(a.deps.Cluster.Outsiders(), isRunning) || slices.ContainsFunc(a.deps.Cluster.Members(), isMember)
+	return slices.ContainsFunc(a.cluster.Outsiders(), isRunning) || slices.ContainsFunc(a.cluster.Members(), isMember)
 }
 
 // demoteMember turns a voter into a non-voter.
@@ -73,7 +73,7 @@ func (a clusterAPI) demoteMember(r *http.Request, in body[apitype.DemoteRequest]
 	}
 
 	req := apitype.MemberRequest{ID: r.PathValue("id"), Reason: given.Reason, Force: given.Force}
-	demote := keepsHistory(func(ctx context.Context) error { return a.deps.Cluster.Demote(ctx, req.ID, req.Force) })
+	demote := keepsHistory(func(ctx context.Context) error { return a.cluster.Demote(ctx, req.ID, req.Force) })
 	return a.changeMembers(r, "cluster.demote", req, demote)
 }
 
@@ -89,7 +89,7 @@ func (a clusterAPI) replaceMember(r *http.Request, in body[apitype.ReasonRequest
 		return apitype.MemberChanged{}, prob
 	}
 
-	replace := keepsHistory(func(ctx context.Context) error { return a.deps.Cluster.Replace(ctx, req.ID) })
+	replace := keepsHistory(func(ctx context.Context) error { return a.cluster.Replace(ctx, req.ID) })
 	if _, err := a.clusterAction(r, "cluster.replace", req, replace); err != nil {
 		return apitype.MemberChanged{}, a.memberProblem(err, "members not changed")
 	}
@@ -100,7 +100,7 @@ func (a clusterAPI) removeMember(r *http.Request) (apitype.MemberChanged, *probl
 	q := r.URL.Query()
 	req := apitype.MemberRequest{ID: r.PathValue("id"), Reason: q.Get("reason"), Force: isOn(r, "force")}
 	return a.changeMembers(r, "cluster.remove", req, func(ctx context.Context) (cluster.HistoryLoss, error) {
-		return a.deps.Cluster.Remove(ctx, req.ID, req.Force)
+		return a.cluster.Remove(ctx, req.ID, req.Force)
 	})
 }
 
@@ -147,7 +147,7 @@ func (a clusterAPI) changeMembers(r *http.Request, action string, req apitype.Me
 		return apitype.MemberChanged{}, a.memberProblem(err, "members not changed")
 	}
 
-	p.Leader = a.deps.Cluster.Status().Leader
+	p.Leader = a.cluster.Status().Leader
 	return apitype.MemberChanged{}, p.notCommitted()
 }
 
@@ -168,11 +168,11 @@ func (a clusterAPI) transfer(r *http.Request, in body[apitype.TransferRequest]) 
 		return apitype.Transferred{}, badRequest(fmt.Sprintf("want at most 63 bytes in to, and %d in reason", maxActionReason)).notCommitted()
 	}
 
-	transfer := keepsHistory(func(ctx context.Context) error { return transferTo(ctx, a.deps.Cluster, req.To) })
+	transfer := keepsHistory(func(ctx context.Context) error { return transferTo(ctx, a.cluster, req.To) })
 	if _, err := a.clusterAction(r, "cluster.transfer", apitype.MemberRequest{ID: req.To, Reason: req.Reason}, transfer); err != nil {
 		return apitype.Transferred{}, a.memberProblem(err, "leadership not transferred")
 	}
-	return apitype.Transferred{Leader: a.deps.Cluster.Status().Leader, Status: "ok"}, nil
+	return apitype.Transferred{Leader: a.cluster.Status().Leader, Status: "ok"}, nil
 }
 
 func transferTo(ctx context.Context, c Cluster, id string) error {
@@ -188,7 +188,7 @@ func (a clusterAPI) clusterAction(r *http.Request, actionName string, req apityp
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 
-	if noop, loss, err := a.deps.Cluster.ChangeIsNoop(ctx, strings.TrimPrefix(actionName, "cluster."), req.ID, req.Force); noop {
+	if noop, loss, err := a.cluster.ChangeIsNoop(ctx, strings.TrimPrefix(actionName, "cluster."), req.ID, req.Force); noop {
 		return loss, err
 	}
 
@@ -202,7 +202,7 @@ func (a clusterAPI) clusterAction(r *http.Request, actionName string, req apityp
 
 	var loss cluster.HistoryLoss
 	var actionErr error
-	err := a.deps.Audit.Do(ctx, action, func([16]byte) (string, string) {
+	err := a.auditor.Do(ctx, action, func([16]byte) (string, string) {
 		if loss, actionErr = do(ctx); actionErr != nil {
 			return failedActionResult(actionErr)
 		}
@@ -240,6 +240,6 @@ func (a clusterAPI) memberProblem(err error, title string) *problem {
 		p = newProblem(http.StatusServiceUnavailable, apitype.KindShuttingDown, "shutting down", err.Error()).notCommitted()
 	}
 
-	p.Leader = a.deps.Cluster.Status().Leader
+	p.Leader = a.cluster.Status().Leader
 	return p
 }

@@ -31,7 +31,7 @@ func (c *overtakenCluster) Promote(context.Context, string) error {
 
 func TestTheSlowerOfTwoRequestsForANewVoterSucceedsToo(t *testing.T) {
 	s := newSurface(t)
-	s.api.deps.Cluster = &overtakenCluster{Cluster: s.Bed}
+	s.rewire(func(d *Deps) { d.Cluster = &overtakenCluster{Cluster: s.Bed} })
 
 	s.call("POST", "/v1/cluster/members", `{"id":"n3","suffrage":"voter"}`).ok(nil)
 }
@@ -45,7 +45,7 @@ func TestAMemberIsMarkedOnlyIfItIsLiveAndItsOwnEntriesHoldHistory(t *testing.T) 
 
 	last := s.Applied()
 	isMarked := func(reachable bool, soleUpTo uint64) bool {
-		_, until := clusterAPI{s.api.backend}.historyOf(cluster.Member{Reachable: reachable, LastIndex: last, Applied: last, SoleUpTo: soleUpTo})
+		_, until := clusterAPI{backend: s.api.backend}.historyOf(cluster.Member{Reachable: reachable, LastIndex: last, Applied: last, SoleUpTo: soleUpTo})
 		return !until.IsZero()
 	}
 
@@ -63,7 +63,7 @@ func (surroundedCluster) Outsiders() []cluster.Outsider {
 
 func TestAJoinCanRequireThatTheNodeIsRunning(t *testing.T) {
 	s := newSurface(t)
-	s.api.deps.Cluster = surroundedCluster{s.Bed}
+	s.rewire(func(d *Deps) { d.Cluster = surroundedCluster{s.Bed} })
 
 	s.call("POST", "/v1/cluster/members", `{"id":"new","if_running":true}`).ok(nil)
 	s.call("POST", "/v1/cluster/members", `{"id":"gone","if_running":true}`).problem(409, "conflict")

@@ -11,6 +11,7 @@ import (
 	"penstock/fsm"
 	"penstock/internal/limit/cores"
 	"penstock/internal/limit/unauthenticated"
+	"penstock/node/diagnose"
 )
 
 // metrics are the API's metrics. Labels come from the route table, status codes and the channels' specs,
@@ -66,10 +67,18 @@ func newMetrics(reg prometheus.Registerer, cpus *cores.Cores, machine *fsm.Machi
 	return m
 }
 
+// metricsAPI serves the node's metrics.
+type metricsAPI struct {
+	*backend
+	diagnosis *diagnose.Service
+	gatherer  prometheus.Gatherer
+	public    bool // no token is required
+}
+
 // withFindings brings the metrics of the findings up to date before a scrape.
-func (a *backend) withFindings(scrape http.HandlerFunc) http.HandlerFunc {
+func (a metricsAPI) withFindings(scrape http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if prob := readProblemOrNil(a.deps.Diagnosis.UpdateMetrics(r.Context())); prob != nil {
+		if prob := readProblemOrNil(a.diagnosis.UpdateMetrics(r.Context())); prob != nil {
 			prob.write(w)
 			return
 		}

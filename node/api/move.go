@@ -66,7 +66,7 @@ func (a jobAPI) move(r *http.Request, in body[apitype.MoveRequest]) (apitype.Job
 // from must come from a linearizable read.
 func (a *backend) authorizeMove(actor access.Actor, from fsm.EmitterInfo, destination string) (command.JobStart, error) {
 	move := command.JobStart{EmitterRef: from.EmitterRef, Target: from.EmitterIndex, Move: true, Destination: destination}
-	if err := a.mayOperate(actor, a.deps.Machine.JobChannels(move)...); err != nil {
+	if err := a.mayOperate(actor, a.machine.JobChannels(move)...); err != nil {
 		return move, err
 	}
 
@@ -77,7 +77,7 @@ func (a *backend) authorizeMove(actor access.Actor, from fsm.EmitterInfo, destin
 		return move, nil
 	}
 
-	to, exists := a.deps.Machine.Queue(destination)
+	to, exists := a.machine.Queue(destination)
 	if !exists || from.Spec.Queue == nil {
 		// The plan rejects a wrong name. A queue could get that name in the meantime, though, and no role has been checked
 		// for its channel, so keep the task within its own.
@@ -97,7 +97,7 @@ func (a *backend) returnScope(actor access.Actor, own uint64) []uint64 {
 
 	// An empty scope would allow everything, so the task's own channel is listed even if a role has just been revoked.
 	scope := []uint64{own}
-	for _, c := range a.deps.Machine.Channels() {
+	for _, c := range a.machine.Channels() {
 		if len(c.Spec.Queues()) > 0 && a.mayOperate(actor, c.Name) == nil {
 			scope = append(scope, c.Index)
 		}
@@ -109,13 +109,13 @@ func (a *backend) returnScope(actor access.Actor, own uint64) []uint64 {
 // mayChooseDestination returns an error unless the actor may read the events of one queue, and write to the other.
 // The worker role is not enough to read a queue with a transform, because workers see only its result.
 func (a *backend) mayChooseDestination(actor access.Actor, from, to fsm.EmitterInfo) error {
-	has := func(need access.Need, on string) bool { return a.deps.Access.Allow(actor, need, on) == nil }
+	has := func(need access.Need, on string) bool { return a.access.Allow(actor, need, on) == nil }
 	seesWhole := has(needWorker, from.Spec.Queue.Name) && from.Spec.Transform == ""
 	switch {
 	case !seesWhole && !has(needConsumer, from.Channel):
 		return fmt.Errorf("%w: a move to another queue needs consumer:%s, or worker:%s if that queue has no transform",
 			access.ErrForbidden, from.Channel, from.Spec.Queue.Name)
-	case !has(needProducer, to.Channel) || !a.deps.Access.Sources(actor, to.Channel).All():
+	case !has(needProducer, to.Channel) || !a.access.Sources(actor, to.Channel).All():
 		return fmt.Errorf("%w: a move to the queue %s needs producer:%s, for any source", access.ErrForbidden, to.Spec.Queue.Name, to.Channel)
 	}
 	return nil
@@ -124,13 +124,13 @@ func (a *backend) mayChooseDestination(actor access.Actor, from, to fsm.EmitterI
 // startMove starts a task that authorizeMove has returned.
 func (a jobAPI) startMove(ctx context.Context, action audit.Action, start command.JobStart, interval time.Duration) (fsm.Job, *problem) {
 	start.Interval = int64(interval)
-	j, result := a.deps.Machine.PlanJobAt(start, command.JobOptions{}, a.deps.Cluster.Now().UnixNano())
+	j, result := a.machine.PlanJobAt(start, command.JobOptions{}, a.cluster.Now().UnixNano())
 	if result.Status != command.OK {
 		return j, a.reject(ctx, action, jobConflict(result.Message))
 	}
 
 	var prob *problem
-	err := a.deps.Audit.Do(ctx, action, func(intent [16]byte) (string, string) {
+	err := a.auditor.Do(ctx, action, func(intent [16]byte) (string, string) {
 		j.ID = intent
 		j.Actor = action.Actor
 		prob = a.commit(ctx, j.JobStart)
@@ -141,7 +141,7 @@ func (a jobAPI) startMove(ctx context.Context, action audit.Action, start comman
 	}
 
 	// A follower may not have applied the job yet, and then returns the plan.
-	if started, ok := a.deps.Machine.Job(j.ID); ok {
+	if started, ok := a.machine.Job(j.ID); ok {
 		j = started
 	}
 	return j, prob.unsafeToRepeat(jobAdvice)

@@ -43,8 +43,9 @@ func (s *surface) requireToken(allow string) (header string) {
 
 	path := filepath.Join(s.t.TempDir(), "tokens.yaml")
 	require.NoError(s.t, os.WriteFile(path, fmt.Appendf(nil, "tokens: [{name: ops, hash: %q, allow: [%s]}]", hash, allow), 0o600))
-	s.api.deps.Access, err = access.Open(access.Config{Tokens: "${file:" + path + "}"})
+	authorizer, err := access.Open(access.Config{Tokens: "${file:" + path + "}"})
 	require.NoError(s.t, err)
+	s.rewire(func(d *Deps) { d.Access = authorizer })
 	return "Authorization: Bearer " + token
 }
 

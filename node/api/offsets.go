@@ -20,7 +20,7 @@ func offsetResponseOf(o event.Offset) apitype.Offset {
 	}
 }
 
-func (a channelAPI) offsets(r *http.Request) (list[apitype.OffsetList], *problem) {
+func (a sourceAPI) offsets(r *http.Request) (list[apitype.OffsetList], *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 
@@ -36,7 +36,7 @@ func (a channelAPI) offsets(r *http.Request) (list[apitype.OffsetList], *problem
 		return list[apitype.OffsetList]{}, prob
 	}
 	visible := callerOf(ctx).visibleSources()
-	rows := slices.DeleteFunc(a.deps.Machine.Offsets(ch.Name), func(o fsm.SourceOffset) bool { return !visible.Contains(o.Source) })
+	rows := slices.DeleteFunc(a.machine.Offsets(ch.Name), func(o fsm.SourceOffset) bool { return !visible.Contains(o.Source) })
 	if !a.channelExists(ch.Index) {
 		return list[apitype.OffsetList]{}, deleted()
 	}
@@ -47,7 +47,7 @@ func (a channelAPI) offsets(r *http.Request) (list[apitype.OffsetList], *problem
 }
 
 // offset returns 404 if the source has no offset, so that a client cannot mistake that for offset 0.
-func (a channelAPI) offset(r *http.Request) (apitype.Offset, *problem) {
+func (a sourceAPI) offset(r *http.Request) (apitype.Offset, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 
@@ -64,7 +64,7 @@ func (a channelAPI) offset(r *http.Request) (apitype.Offset, *problem) {
 		return apitype.Offset{}, notAllowed(err)
 	}
 
-	o, ok := a.deps.Machine.Offset(ch.Name, source, partition)
+	o, ok := a.machine.Offset(ch.Name, source, partition)
 	if !a.channelExists(ch.Index) { // the result may belong to a new channel with the same name
 		return apitype.Offset{}, deleted()
 	}

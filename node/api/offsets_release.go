@@ -10,7 +10,7 @@ import (
 )
 
 // releaseOffsets lets offsets that are guarded since a restore or a recovery follow their producer again.
-func (a channelAPI) releaseOffsets(r *http.Request, in body[apitype.OffsetReleaseRequest]) (apitype.OffsetRelease, *problem) {
+func (a sourceAPI) releaseOffsets(r *http.Request, in body[apitype.OffsetReleaseRequest]) (apitype.OffsetRelease, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 
@@ -36,7 +36,7 @@ func (a channelAPI) releaseOffsets(r *http.Request, in body[apitype.OffsetReleas
 	}
 
 	// Nothing is guarded below the command's feature level, so this also keeps it from older nodes.
-	count := a.deps.Machine.Releasable(release)
+	count := a.machine.Releasable(release)
 	if count == 0 {
 		return apitype.OffsetRelease{}, a.reject(ctx, action, notGuarded(subject))
 	}

@@ -15,7 +15,7 @@ type OffsetsPublisher interface {
 	Publish(context.Context, offsets.Request) (offsets.Result, error)
 }
 
-func (a clusterAPI) publishOffsets(r *http.Request, in body[apitype.PublishRequest]) (apitype.Published, *problem) {
+func (a sourceAPI) publishOffsets(r *http.Request, in body[apitype.PublishRequest]) (apitype.Published, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 
@@ -31,7 +31,7 @@ func (a clusterAPI) publishOffsets(r *http.Request, in body[apitype.PublishReque
 	var res offsets.Result
 	prob = a.audited(ctx, action, fmt.Sprintf("all: %t", req.All || req.TakeOver), func() (prob *problem) {
 		var err error
-		res, err = a.deps.Offsets.Publish(ctx, offsets.Request(req))
+		res, err = a.publisher.Publish(ctx, offsets.Request(req))
 		switch {
 		case err != nil:
 			prob = newProblem(http.StatusGatewayTimeout, apitype.KindUnknownOutcome, "the offsets table is not up to date yet", err.Error())

@@ -49,7 +49,7 @@ func TestOpenAPIDocumentDescribesEveryRoute(t *testing.T) {
 	const file = "../../docs/reference/openapi.yaml"
 	d, paths := readDescribed(t), map[string]object{}
 	types := newSchemas(t, d)
-	routes := newSurface(t).api.table()
+	routes := newSurface(t).api.routes
 	require.Len(t, d.Operations, len(routes), "testdata/described.yaml needs one operation for each route")
 
 	for _, r := range routes {
@@ -80,7 +80,7 @@ func TestANodeAndAStandbyServeTheDocumentWithoutAToken(t *testing.T) {
 		s, _, _ := guarded(t)
 		require.True(t, s.get("/openapi.yaml").ok(nil).body == reference.OpenAPI)
 		w := httptest.NewRecorder()
-		NewStandby("n2", s.api.deps.Access, false, s.api.deps.Gatherer).ServeHTTP(w, httptest.NewRequest("GET", "/openapi.yaml", nil))
+		NewStandby("n2", s.deps.Access, false, s.deps.Gatherer).ServeHTTP(w, httptest.NewRequest("GET", "/openapi.yaml", nil))
 		require.True(t, w.Body.String() == reference.OpenAPI)
 	})
 }
@@ -90,7 +90,7 @@ func TestTheResponsesOfANodeWithoutEventsAreInTheDocument(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		for range 2 {
-			for _, r := range s.api.table() {
+			for _, r := range s.api.routes {
 				if path, reads := strings.CutPrefix(r.pattern, "GET "); reads {
 					s.get(regexp.MustCompile(`\{.*?\}`).ReplaceAllString(path, "orders"))
 				}
@@ -102,7 +102,7 @@ func TestTheResponsesOfANodeWithoutEventsAreInTheDocument(t *testing.T) {
 
 // A map or an interface would produce an empty schema. Clients cannot import a private type.
 func TestEveryJSONBodyHasASchemaFromAPIType(t *testing.T) {
-	for _, r := range newSurface(t).api.table() {
+	for _, r := range newSurface(t).api.routes {
 		require.NotZero(t, r.handle.response, "%s declares no response", r.pattern)
 		require.Equal(t, r.body != 0, !reflect.ValueOf(r.handle.request).IsZero(), "%s: a body needs both a limit and a type", r.pattern)
 		require.NotContains(t, r.handle.response.media, "application/json", "%s: a JSON response needs a type", r.pattern)

@@ -11,8 +11,11 @@ import (
 	"penstock/node/dispatch/deadletter"
 )
 
+// pauseAPI pauses and resumes emitters and sources.
+type pauseAPI struct{ *backend }
+
 // pauseRoute returns the route that pauses or resumes an emitter or a source.
-func (a channelAPI) pauseRoute(kind, verb string, paused bool) route {
+func (a pauseAPI) pauseRoute(kind, verb string, paused bool) route {
 	return route{
 		pattern: "POST /v1/" + kind + "s/{channel}/{" + kind + "}/" + verb,
 		need:    needOperator,
@@ -26,7 +29,7 @@ func (a channelAPI) pauseRoute(kind, verb string, paused bool) route {
 	}
 }
 
-func (a channelAPI) setPaused(r *http.Request, in body[apitype.ReasonRequest], kind, verb string, paused bool) (apitype.PauseState, *problem) {
+func (a pauseAPI) setPaused(r *http.Request, in body[apitype.ReasonRequest], kind, verb string, paused bool) (apitype.PauseState, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 
@@ -50,7 +53,7 @@ func (a channelAPI) setPaused(r *http.Request, in body[apitype.ReasonRequest], k
 		Emitter: r.PathValue("emitter"),
 		Source:  r.PathValue("source"),
 		Paused:  paused,
-		Held:    a.deps.Machine.Held(),
+		Held:    a.machine.Held(),
 	}
 	if e.OwnPause == paused {
 		return response, nil
@@ -66,8 +69,8 @@ func (a channelAPI) setPaused(r *http.Request, in body[apitype.ReasonRequest], k
 }
 
 // ownership finds an emitter or a source by name.
-func (a channelAPI) ownership(kind, channel, name string) (fsm.Ownership, *problem) {
-	for _, o := range a.deps.Machine.Ownerships() {
+func (a *backend) ownership(kind, channel, name string) (fsm.Ownership, *problem) {
+	for _, o := range a.machine.Ownerships() {
 		if o.Kind == kind && o.Channel == channel && o.Name == name {
 			return o, nil
 		}

@@ -14,7 +14,7 @@ import (
 )
 
 // preview shows what emitters would send. Like a search, it runs a consumer's expressions on the channel's events.
-func (a channelAPI) preview(r *http.Request, in body[apitype.PreviewRequest]) (apitype.Previews, *problem) {
+func (a eventAPI) preview(r *http.Request, in body[apitype.PreviewRequest]) (apitype.Previews, *problem) {
 	req, prob := in.decode()
 	if prob != nil {
 		return apitype.Previews{}, prob
@@ -44,7 +44,7 @@ func (a channelAPI) preview(r *http.Request, in body[apitype.PreviewRequest]) (a
 	}
 
 	if req.Sample == nil {
-		a.deps.AccessLog.Add(accesslog.Record{
+		a.accessLog.Add(accesslog.Record{
 			Kind:    accesslog.Search,
 			Actor:   actorOf(r),
 			Channel: ch.Name,
@@ -53,7 +53,7 @@ func (a channelAPI) preview(r *http.Request, in body[apitype.PreviewRequest]) (a
 		})
 	}
 
-	out, err := a.deps.Search.Preview(ctx, q)
+	out, err := a.searcher.Preview(ctx, q)
 	if bad, ok := errors.AsType[*search.FilterError](err); ok {
 		return apitype.Previews{}, badRequest(bad.Error())
 	}

@@ -202,7 +202,7 @@ func (a *backend) proposeProblem(err error) *problem {
 		return newProblem(http.StatusRequestEntityTooLarge, apitype.KindTooLarge, "too large", err.Error()).notCommitted()
 	}
 
-	p.Leader = a.deps.Cluster.Status().Leader
+	p.Leader = a.cluster.Status().Leader
 	return p.notCommitted().retryAfter(time.Second)
 }
 

@@ -18,7 +18,7 @@ import (
 const actionPurge = "emitter.purge"
 
 // purgeEmitter takes one step of a purge. Without a selection, there is only one.
-func (a statusAPI) purgeEmitter(r *http.Request, in body[apitype.PurgeRequest]) (apitype.Purged, *problem) {
+func (a emitterAPI) purgeEmitter(r *http.Request, in body[apitype.PurgeRequest]) (apitype.Purged, *problem) {
 	ctx, cancel := a.changeContext(r)
 	defer cancel()
 
@@ -28,7 +28,7 @@ func (a statusAPI) purgeEmitter(r *http.Request, in body[apitype.PurgeRequest]) 
 		defer context.AfterFunc(r.Context(), cancel)()
 	}
 
-	step, prob := a.bulkStepOf(ctx, r, req, prob, actionPurge)
+	step, prob := a.bulkStepOf(ctx, a.reader, r, req, prob, actionPurge)
 	if prob != nil {
 		return apitype.Purged{}, prob
 	}
@@ -86,10 +86,10 @@ func keptKeyWarning(e *fsm.EmitterInfo) string {
 }
 
 // pendingUpTo counts the pending events up to last. It subtracts the later ones, of which there are few.
-func (a statusAPI) pendingUpTo(e fsm.EmitterInfo, last uint64) uint64 {
+func (a emitterAPI) pendingUpTo(e fsm.EmitterInfo, last uint64) uint64 {
 	n := e.Pending
 	for {
-		later, ok := a.deps.Machine.PendingRange(e.EmitterRef, last+1, e.NextSeq-1)
+		later, ok := a.machine.PendingRange(e.EmitterRef, last+1, e.NextSeq-1)
 		if !ok {
 			return n
 		}
@@ -115,7 +115,7 @@ func (r runningAttempts) warnings() []string {
 }
 
 // settle lets the running attempts end before a purge, for up to half of the request's remaining time.
-func (a *backend) settle(ctx context.Context, e fsm.EmitterInfo, last uint64) runningAttempts {
+func (a emitterAPI) settle(ctx context.Context, e fsm.EmitterInfo, last uint64) runningAttempts {
 	// A queue's workers can't be waited for, so the purge ends their leases.
 	if e.Spec.Queue != nil || e.Owner == "" {
 		return runningAttempts{}
@@ -123,17 +123,17 @@ func (a *backend) settle(ctx context.Context, e fsm.EmitterInfo, last uint64) ru
 
 	ctx, cancel := withHalfTheTime(ctx)
 	defer cancel()
-	events, err := a.deps.Pending.Settle(ctx, &e, last)
+	events, err := a.pending.Settle(ctx, &e, last)
 	return runningAttempts{events: events, unknown: err != nil}
 }
 
 // purgeAll discards the pending events up to last. It works without an owner too. e must come from a linearizable read.
-func (a *backend) purgeAll(ctx context.Context, action audit.Action, e fsm.EmitterInfo, last uint64) (counts command.PurgeCounts, running runningAttempts, prob *problem) {
+func (a emitterAPI) purgeAll(ctx context.Context, action audit.Action, e fsm.EmitterInfo, last uint64) (counts command.PurgeCounts, running runningAttempts, prob *problem) {
 	if e.Pending == 0 {
 		return counts, running, nil
 	}
 
-	err := a.deps.Audit.Do(ctx, action, func([16]byte) (string, string) {
+	err := a.auditor.Do(ctx, action, func([16]byte) (string, string) {
 		running = a.settle(ctx, e, last)
 
 		var result command.PlainResult
@@ -159,7 +159,7 @@ func (a *backend) purgeAll(ctx context.Context, action audit.Action, e fsm.Emitt
 
 // purgeNamed takes a step of a purge by key, id or position. It begins with a dry run, because the audit record names the events
 // and is written before they go.
-func (a statusAPI) purgeNamed(ctx context.Context, step bulkStep) (result pending.PurgeResult, warnings []string, prob *problem) {
+func (a emitterAPI) purgeNamed(ctx context.Context, step bulkStep) (result pending.PurgeResult, warnings []string, prob *problem) {
 	e, selection := step.emitter, selectorText(step.selector)
 	if !e.Paused && !step.DryRun {
 		return result, nil, a.rejectUnpaused(ctx, step.action, e)
@@ -177,7 +177,7 @@ func (a statusAPI) purgeNamed(ctx context.Context, step bulkStep) (result pendin
 		step.action.Targets = append(step.action.Targets, audit.EventTarget(named.ID))
 	}
 	if step.Selection.Key == "" {
-		warnings = waitingWarnings(&e, a.deps.Pending.WaitingAfter(ctx, &e, seqs))
+		warnings = waitingWarnings(&e, a.pending.WaitingAfter(ctx, &e, seqs))
 	}
 	if step.DryRun {
 		return result, warnings, nil
@@ -213,15 +213,15 @@ func waitingWarnings(e *fsm.EmitterInfo, w pending.Waiting) []string {
 	return []string{events + " will be sent at once; to discard all events of a key, first pause the emitter, and then run " + purge}
 }
 
-func (a statusAPI) rejectUnpaused(ctx context.Context, action audit.Action, e fsm.EmitterInfo) *problem {
+func (a emitterAPI) rejectUnpaused(ctx context.Context, action audit.Action, e fsm.EmitterInfo) *problem {
 	return a.reject(ctx, action, newProblem(http.StatusConflict, apitype.KindConflict, "not purged",
 		"a purge with a selection needs a paused emitter; run penstock emitter pause "+e.Channel+"/"+e.Emitter).notCommitted())
 }
 
 // purgeSelected has the owner take one step. selection describes the step's selection for the audit trail.
-func (a statusAPI) purgeSelected(ctx context.Context, action audit.Action, e fsm.EmitterInfo, step pending.Bulk, selection string) (pending.PurgeResult, *problem) {
+func (a emitterAPI) purgeSelected(ctx context.Context, action audit.Action, e fsm.EmitterInfo, step pending.Bulk, selection string) (pending.PurgeResult, *problem) {
 	if step.DryRun {
-		result, err := a.deps.Pending.PurgeSelected(ctx, &e, step)
+		result, err := a.pending.PurgeSelected(ctx, &e, step)
 		return result, stepProblem(err)
 	}
 	if !e.Paused {
@@ -230,8 +230,8 @@ func (a statusAPI) purgeSelected(ctx context.Context, action audit.Action, e fsm
 
 	var result pending.PurgeResult
 	var stepErr error
-	err := a.deps.Audit.Do(ctx, action, func([16]byte) (string, string) {
-		if result, stepErr = a.deps.Pending.PurgeSelected(ctx, &e, step); stepErr != nil {
+	err := a.auditor.Do(ctx, action, func([16]byte) (string, string) {
+		if result, stepErr = a.pending.PurgeSelected(ctx, &e, step); stepErr != nil {
 			return auditResultOf(stepErr), stepErr.Error() + " (" + selection + ")"
 		}
 
@@ -256,7 +256,7 @@ func purgeDetail(counts command.PurgeCounts) string {
 }
 
 // leftByPurge warns of the emitter's dead letters and jobs, which may still reach its destination after a purge.
-func (a statusAPI) leftByPurge(step *bulkStep) (warnings []string) {
+func (a emitterAPI) leftByPurge(step *bulkStep) (warnings []string) {
 	e, purged := step.emitter, step.selector
 	selection := e.Channel + "/" + e.Emitter
 	if purged.Type != "" {
@@ -275,13 +275,13 @@ func (a statusAPI) leftByPurge(step *bulkStep) (warnings []string) {
 		remedy = "drop them with `penstock dlq discard " + selection + " --reason REASON`"
 	}
 
-	letters, _, _ := a.deps.Machine.FailedDeliveryPage(fsm.LetterQuery{Channel: e.Channel, Emitter: e.Emitter, Limit: 1})
+	letters, _, _ := a.machine.FailedDeliveryPage(fsm.LetterQuery{Channel: e.Channel, Emitter: e.Emitter, Limit: 1})
 	if len(letters) > 0 && !step.Selection.NamesEvents() {
 		warnings = append(warnings, "a purge leaves the emitter's dead letters alone, and they may still be replayed; list them with `penstock dlq list "+selection+
 			"`, and "+remedy)
 	}
 
-	for _, j := range a.deps.Machine.Jobs() {
+	for _, j := range a.machine.Jobs() {
 		if !j.State.Final() && (j.EmitterRef == e.EmitterRef || j.TargetRef() == e.EmitterRef || a.movesInto(&j, e)) {
 			warnings = append(warnings, "a purge leaves the emitter's job alone; stop it with `penstock job cancel "+j.Name()+"`")
 		}
@@ -290,7 +290,7 @@ func (a statusAPI) leftByPurge(step *bulkStep) (warnings []string) {
 }
 
 // movesInto reports whether a job moves events to the emitter's queue, either by name or back from its redrive target.
-func (a statusAPI) movesInto(j *fsm.Job, e fsm.EmitterInfo) bool {
+func (a emitterAPI) movesInto(j *fsm.Job, e fsm.EmitterInfo) bool {
 	if !j.Move || e.Spec.Queue == nil {
 		return false
 	}
@@ -298,6 +298,6 @@ func (a statusAPI) movesInto(j *fsm.Job, e fsm.EmitterInfo) bool {
 		return j.Destination == e.Spec.Queue.Name
 	}
 
-	redriveTarget, _ := a.deps.Machine.Queue(e.Spec.Queue.Redrive)
+	redriveTarget, _ := a.machine.Queue(e.Spec.Queue.Redrive)
 	return redriveTarget.EmitterRef == j.EmitterRef
 }

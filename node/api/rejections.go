@@ -43,7 +43,7 @@ func (a *API) noteRejection(w http.ResponseWriter, q *http.Request, r route, c *
 	}
 	if recorder.problem == nil {
 		if r.takes != 0 {
-			a.deps.Diagnosis.NoteSender(q.RemoteAddr, c.channel)
+			a.diagnosis.NoteSender(q.RemoteAddr, c.channel)
 		}
 		return
 	}
@@ -65,7 +65,7 @@ func (a *API) noteRejection(w http.ResponseWriter, q *http.Request, r route, c *
 
 	shouldLog := a.metrics.rejections.count(key)
 	if shouldLog && key.channel != "" && key.reason != reasonChallenge {
-		a.deps.Logger.Info("events rejected; the next such line comes in a minute at the earliest", "channel", key.channel, "reason", key.reason,
+		a.logger.Info("events rejected; the next such line comes in a minute at the earliest", "channel", key.channel, "reason", key.reason,
 			"status", recorder.problem.Status, "actor", c.Name, "remote", q.RemoteAddr, "request", q.Header.Get(requestHeader),
 			"path", fmt.Sprintf("%.128s", q.URL.EscapedPath())) // the path reveals the name of an unknown channel
 	}
@@ -92,10 +92,10 @@ func (a *API) tellDiagnosis(q *http.Request, c *caller, reason string, p *proble
 		r.Reason = diagnose.ReasonExpired
 	case !c.need.Public():
 		// An open node rejects only requests from the page of another site.
-		r.Authenticated = c.Known() || (!a.deps.Access.Enabled() && p.Status != http.StatusForbidden)
+		r.Authenticated = c.Known() || (!a.access.Enabled() && p.Status != http.StatusForbidden)
 	}
 
-	a.deps.Diagnosis.NoteRejection(r)
+	a.diagnosis.NoteRejection(r)
 }
 
 // noteReusedIDs reports a request that gets 200 although it has conflicts. One that gets 422 is reported by
@@ -116,7 +116,7 @@ func (a ingestAPI) noteReusedIDs(q *http.Request, channel *spec.Channel, result 
 		first := result.Conflicting[0].DuplicateOf
 		r.Original = event.Position{Index: first.Index, Ordinal: first.Ordinal}
 	}
-	a.deps.Diagnosis.NoteRejection(r)
+	a.diagnosis.NoteRejection(r)
 }
 
 // senderName names the sender of a request in a finding.

@@ -17,7 +17,7 @@ import (
 
 // rejected returns the counts above 0, by "CHANNEL REASON".
 func (s *surface) rejected() map[string]float64 {
-	families, err := s.api.deps.Gatherer.Gather()
+	families, err := s.deps.Gatherer.Gather()
 	require.NoError(s.t, err)
 	counts := map[string]float64{}
 	for _, f := range families {
@@ -34,7 +34,7 @@ func TestRejectionsAreCountedByChannelAndAnUnauthenticatedCallerAddsNoSeries(t *
 	synctest.Test(t, func(t *testing.T) {
 		s, tokens, _ := guarded(t)
 		var log bytes.Buffer
-		s.api.deps.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		s.rewire(func(d *Deps) { d.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 		s.putInbound(orders(), spec.Inbound{Scheme: spec.SchemeGitHub}, "right")
 		all := "Authorization: Bearer " + tokens["all"]
 		for i := range 3 {
@@ -68,7 +68,7 @@ func TestTheLogNamesAMistypedChannelAndTheResponseAnUnknownToken(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		s, tokens, _ := guarded(t)
 		var log strings.Builder
-		s.api.deps.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		s.rewire(func(d *Deps) { d.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
 		s.call("POST", "/v1/channels/ordrs/events", batch("a"), batchType, "Authorization: Bearer "+tokens["all"]).problem(404, "no-such-channel")
 		require.Contains(t, log.String(), "path=/v1/channels/ordrs/events")
 

@@ -56,7 +56,7 @@ func (a deadLetterAPI) replay(r *http.Request, in body[apitype.ActionRequest]) (
 	out, prob := a.resolve(r, action, req.IDs, func(ctx context.Context, action audit.Action) (deadletter.Result, error) {
 		// Compute the warnings first, because a successful replay closes the dead letters.
 		warnings = a.lateLetters(req.IDs)
-		return a.deps.DeadLetters.Replay(ctx, action, req.IDs, deadletter.ReplayOptions{
+		return a.deadLetters.Replay(ctx, action, req.IDs, deadletter.ReplayOptions{
 			Force:           req.Force,
 			DryRun:          req.DryRun,
 			IgnoreFilter:    req.IgnoreFilter,
@@ -96,7 +96,7 @@ func (a deadLetterAPI) discard(r *http.Request, in body[apitype.ActionRequest]) 
 		stuck := slices.DeleteFunc(a.lookUp(req.IDs).open, func(d fsm.FailedDelivery) bool { return d.StuckEvents == 0 })
 		warnings = a.releasedBy(ctx, stuck)
 		action.Targets = append(action.Targets, a.otherMembers(ctx, stuck)...)
-		return a.deps.DeadLetters.Discard(ctx, action, req.IDs, req.DryRun)
+		return a.deadLetters.Discard(ctx, action, req.IDs, req.DryRun)
 	})
 	out.Warnings = warnings
 	return out, prob
@@ -143,7 +143,7 @@ func (a deadLetterAPI) resolve(r *http.Request, action audit.Action, ids []strin
 			ID:       st.ID,
 			Status:   string(st.State),
 			Detail:   st.Detail,
-			Deferred: diagnose.DeferralOf(st.Deferred, a.deps.Machine.Calendar()),
+			Deferred: diagnose.DeferralOf(st.Deferred, a.machine.Calendar()),
 			Events:   batch.Events,
 			Batch:    batch.FirstID,
 			Lanes:    result.Lanes[st.ID],
@@ -166,17 +166,17 @@ type namedLetters struct {
 // lookUp leaves out the ids that this node's state doesn't have.
 func (a deadLetterAPI) lookUp(ids []string) (named namedLetters) {
 	for _, id := range ids {
-		found := a.deps.DeadLetters.Find(id)
+		found := a.deadLetters.Find(id)
 		ref := found.EmitterRef
 		if found.Open {
 			named.open = append(named.open, found.Letter)
 			ref = found.Letter.EmitterRef
 		}
 
-		if ch, exists := a.deps.Machine.ChannelByIndex(ref.ChannelIndex); exists {
+		if ch, exists := a.machine.ChannelByIndex(ref.ChannelIndex); exists {
 			named.channels = append(named.channels, ch.Name)
 		}
-		if e, exists := a.deps.Machine.Emitter(ref); exists {
+		if e, exists := a.machine.Emitter(ref); exists {
 			named.emitters = append(named.emitters, e.Channel+"/"+e.Emitter)
 		}
 	}
@@ -187,9 +187,9 @@ func (a deadLetterAPI) lookUp(ids []string) (named namedLetters) {
 }
 
 // eventTargetAt names one event of a channel for the audit trail. It returns nothing if the log no longer has the event.
-func (a *backend) eventTargetAt(ctx context.Context, channelIndex, seq uint64) (targets []string) {
-	applied, _ := a.deps.Machine.Applied()
-	_ = a.deps.Reader.Numbered(ctx, channelIndex, seq, applied, nil, func(n logread.Numbered) bool {
+func (a *backend) eventTargetAt(ctx context.Context, reader *logread.Reader, channelIndex, seq uint64) (targets []string) {
+	applied, _ := a.machine.Applied()
+	_ = reader.Numbered(ctx, channelIndex, seq, applied, nil, func(n logread.Numbered) bool {
 		if e, err := n.Event(); err == nil && n.Seq == seq {
 			targets = []string{audit.EventTarget(e.ID)}
 		}

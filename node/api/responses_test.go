@@ -18,7 +18,7 @@ import (
 func TestResponsesKeepTheirBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
-		s.api.deps.Ready = func() error { return nil }
+		s.rewire(func(d *Deps) { d.Ready = func() error { return nil } })
 		var got strings.Builder
 		call := func(request string) string {
 			method, rest, _ := strings.Cut(request, " ")

@@ -99,7 +99,7 @@ func (a channelAPI) writeRestoredSpec(ctx context.Context, action audit.Action, 
 		return command.ChannelResult{}, prob
 	}
 
-	have, exists := a.deps.Machine.Channel(want.Name)
+	have, exists := a.machine.Channel(want.Name)
 	if !exists || have.Restore.Placeholder {
 		return a.writeSpec(ctx, action, detail, fsm.ChannelInfo{}, want, cmd)
 	}
@@ -140,7 +140,7 @@ func (a channelAPI) restoreCommand(ctx context.Context, name string, req apitype
 	if err != nil {
 		return cmd, want, badSpec(err.Error())
 	}
-	if err := a.deps.CheckSettings(&want); err != nil {
+	if err := a.checkSettings(&want); err != nil {
 		return cmd, want, badSpec(err.Error())
 	}
 
@@ -164,7 +164,7 @@ func (a channelAPI) restoreEvents(r *http.Request, in body[apitype.RestoreBatch]
 	if prob != nil {
 		return apitype.RestoreProgress{}, prob
 	}
-	copies, prob := restoredCopies(batch.Events, a.deps.Machine.Calendar(), a.deps.Machine.HistoryID())
+	copies, prob := restoredCopies(batch.Events, a.machine.Calendar(), a.machine.HistoryID())
 	if prob != nil {
 		return apitype.RestoreProgress{}, prob
 	}
@@ -194,7 +194,7 @@ func (a channelAPI) commitCopies(ctx context.Context, ch fsm.ChannelInfo, copies
 
 	add := func() *problem {
 		step := command.RestoreRequest{ID: ch.Restore.ID, Offset: ch.Restore.Copied}
-		if err := a.deps.Ingest.Restore(ctx, ch, step, copies); err != nil {
+		if err := a.ingester.Restore(ctx, ch, step, copies); err != nil {
 			return a.ingestProblem(err)
 		}
 		return nil

@@ -23,7 +23,7 @@ func TestDeletingAPlaceholderIsNotAuditedAsADeletion(t *testing.T) {
 		s.call("POST", "/v1/channels/orders/restore", "{}").ok(nil)
 		s.call("DELETE", "/v1/channels/orders", "").ok(nil)
 
-		trail := s.api.deps.Machine
+		trail := s.deps.Machine
 		require.Empty(t, trail.Audit(fsm.AuditQuery{Action: audit.ChannelDelete}))
 		require.Len(t, trail.Audit(fsm.AuditQuery{Action: actionRestoreCancel}), 1)
 	})

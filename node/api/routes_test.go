@@ -161,7 +161,7 @@ func TestHealthAndReadiness(t *testing.T) {
 	s.get("/healthz").ok(nil)
 	p := s.get("/readyz").problem(503, "not-ready")
 	require.Contains(t, p.Detail, errNotReady.Error())
-	s.api.deps.Ready = func() error { return nil }
+	s.rewire(func(d *Deps) { d.Ready = func() error { return nil } })
 	s.get("/readyz").ok(nil)
 }
 
@@ -215,7 +215,7 @@ func TestClusterStatusShowsDoubtAndDamage(t *testing.T) {
 	s.get("/v1/cluster").ok(&got)
 	require.False(t, got.InDoubt)
 	require.Zero(t, got.DamagedEntries)
-	s.api.deps.Cluster = troubled{s.api.deps.Cluster}
+	s.rewire(func(d *Deps) { d.Cluster = troubled{d.Cluster} })
 	s.get("/v1/cluster").ok(&got)
 	require.True(t, got.InDoubt)
 	require.EqualValues(t, 3, got.DamagedEntries)
@@ -266,7 +266,7 @@ func (h *headerOnly) WriteHeader(int)             {}
 
 func TestAStuckWorkerFailsTheHealthCheck(t *testing.T) {
 	s, _, _ := guarded(t)
-	s.api.deps.Alive = func() error { return errors.New("a filter of channel secret is stuck") }
+	s.rewire(func(d *Deps) { d.Alive = func() error { return errors.New("a filter of channel secret is stuck") } })
 	require.NotContains(t, s.get("/healthz").problem(503, "not-ready").Detail, "secret")
 }
 
@@ -285,7 +285,7 @@ func (justStarted) Members() []cluster.Member { return []cluster.Member{{ID: "n1
 func TestClusterStatusShowsTheNodesOwnRowAsOfNow(t *testing.T) {
 	s := newSurface(t)
 	s.Put(orders())
-	s.api.deps.Cluster = justStarted{Cluster: s.api.deps.Cluster}
+	s.rewire(func(d *Deps) { d.Cluster = justStarted{Cluster: d.Cluster} })
 
 	var got apitype.Cluster
 	s.get("/v1/cluster").ok(&got)
@@ -297,7 +297,7 @@ func TestClusterStatusShowsTheNodesOwnRowAsOfNow(t *testing.T) {
 	require.NotZero(t, other.Lag)
 
 	// While the node replaces its old disk, the row stands for that disk.
-	s.api.deps.Cluster = justStarted{Cluster: s.api.deps.Cluster, replacing: true}
+	s.rewire(func(d *Deps) { d.Cluster = justStarted{Cluster: d.Cluster, replacing: true} })
 	s.get("/v1/cluster").ok(&got)
 	require.Zero(t, got.Members[0].AppliedIndex)
 }

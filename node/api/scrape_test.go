@@ -10,7 +10,7 @@ import (
 func TestAScrapeHoldsNoCPUSlotWhileItWaitsForTheReportsOfTheNodes(t *testing.T) {
 	s := newSurface(t)
 	var busy []int
-	s.duringReport = func() { busy = append(busy, s.api.deps.Cores.Busy()) }
+	s.duringReport = func() { busy = append(busy, s.deps.Cores.Busy()) }
 	r := s.call("GET", "/metrics", "")
 	require.Equal(t, http.StatusOK, r.code)
 	require.Contains(t, r.body, `penstock_findings{severity="critical"}`)

@@ -23,8 +23,8 @@ import (
 const maxSearchEvents = 500
 
 // search returns one page of a search of a channel's events.
-func (a channelAPI) search(r *http.Request) (apitype.SearchResult, *problem) {
-	q, err := searchQueryOf(r.URL.Query(), a.deps.Cluster.Now(), a.deps.Machine.Calendar())
+func (a eventAPI) search(r *http.Request) (apitype.SearchResult, *problem) {
+	q, err := searchQueryOf(r.URL.Query(), a.cluster.Now(), a.machine.Calendar())
 	if err != nil {
 		return apitype.SearchResult{}, badRequest(err.Error())
 	}
@@ -42,7 +42,7 @@ func (a channelAPI) search(r *http.Request) (apitype.SearchResult, *problem) {
 	}
 
 	q.ChannelIndex = ch.Index
-	if _, ok := a.deps.Machine.EmitterNamed(ch.Index, q.Emitter); q.Emitter != "" && !ok {
+	if _, ok := a.machine.EmitterNamed(ch.Index, q.Emitter); q.Emitter != "" && !ok {
 		prob := badRequest(fmt.Sprintf("emitter %.64q: channel %s has no such emitter", q.Emitter, ch.Name))
 		prob.Field = "emitter"
 		return apitype.SearchResult{}, prob
@@ -50,7 +50,7 @@ func (a channelAPI) search(r *http.Request) (apitype.SearchResult, *problem) {
 
 	// The values may be parts of payloads, so the record has only the names, which the route has checked.
 	parameters := strings.Join(slices.Sorted(maps.Keys(r.URL.Query())), ",")
-	a.deps.AccessLog.Add(accesslog.Record{
+	a.accessLog.Add(accesslog.Record{
 		Kind:    accesslog.Search,
 		Actor:   actorOf(r),
 		Channel: ch.Name,
@@ -58,7 +58,7 @@ func (a channelAPI) search(r *http.Request) (apitype.SearchResult, *problem) {
 		Detail:  parameters,
 	})
 
-	out, err := a.deps.Search.Page(ctx, q)
+	out, err := a.searcher.Page(ctx, q)
 	if bad, ok := errors.AsType[*search.FilterError](err); ok {
 		prob := badRequest(bad.Error())
 		prob.Field = "filter"
@@ -72,7 +72,7 @@ func (a channelAPI) search(r *http.Request) (apitype.SearchResult, *problem) {
 		return apitype.SearchResult{}, scanProblem(err)
 	}
 
-	a.deps.Diagnosis.MarkReplayed(ctx, ch.Index, out.Events)
+	a.diagnosis.MarkReplayed(ctx, ch.Index, out.Events)
 	return out, nil
 }
 

@@ -181,7 +181,7 @@ func TestASlowSearchRespondsInTimeWithItsProgress(t *testing.T) {
 			ids, pages := s.searchAll("id=0")
 			require.Equal(t, "0", ids)
 			require.Greater(t, pages, 4)
-			require.Zero(t, s.api.deps.Cores.Busy())
+			require.Zero(t, s.deps.Cores.Busy())
 		})
 	}
 }
@@ -212,7 +212,7 @@ func TestASearchFindsCarriedEventsAndSaysThatOthersAreDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSurface(t)
 		at := carriedOrders(s, []string{"a", "b", "c"}, 1, 3)
-		s.api.deps.Search = search.New(s.Machine, s.api.deps.Reader, nil)
+		s.rewire(func(d *Deps) { d.Search = search.New(s.Machine, d.Reader, nil) })
 		s.Send("orders", "d")
 
 		r := s.search("")

@@ -7,6 +7,13 @@ import (
 	"penstock/client/apitype"
 )
 
+// sourceAPI shows and repairs sources and their offsets.
+type sourceAPI struct {
+	*backend
+	publisher OffsetsPublisher
+	running   Sources
+}
+
 // Sources reports on the sources of a channel. See source.Service.
 type Sources interface {
 	Status(ctx context.Context, channel string, consumer bool) []apitype.Source
@@ -14,7 +21,7 @@ type Sources interface {
 
 // sources lists a channel's sources. It also works for a deleted channel, as long as one of its sources still awaits
 // cleanup.
-func (a channelAPI) sources(r *http.Request) (apitype.SourceList, *problem) {
+func (a sourceAPI) sources(r *http.Request) (apitype.SourceList, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
 
@@ -22,7 +29,7 @@ func (a channelAPI) sources(r *http.Request) (apitype.SourceList, *problem) {
 		return apitype.SourceList{}, prob
 	}
 
-	all := a.deps.Sources.Status(ctx, r.PathValue("channel"), a.mayConsume(r, r.PathValue("channel")))
+	all := a.running.Status(ctx, r.PathValue("channel"), a.mayConsume(r, r.PathValue("channel")))
 	if _, prob := a.localChannel(r.PathValue("channel")); prob != nil && len(all) == 0 {
 		return apitype.SourceList{}, prob
 	}

@@ -89,13 +89,13 @@ func TestTheElementsOfAWebhookCountForTheLimitOfMemory(t *testing.T) {
 	s := newSurface(t, func(l *limits) { l.InFlightBytes = 4 << 20 })
 	s.putInbound(splitting(func(c *spec.Channel) { c.TypeFrom = "" }), spec.Inbound{Scheme: spec.SchemeGitHub}, "secret")
 	many := `{"alerts":[1` + strings.Repeat(",1", 9_999) + `]}` // 20 KB, but megabytes as events
-	other, _ := s.api.deps.Ingest.Webhooks.Enter("other")
+	other, _ := s.deps.Ingest.Webhooks.Enter("other")
 	require.True(t, other.Resize(1))
 	s.fromGitHub("secret", twoAlerts).ok(nil)
 	s.fromGitHub("secret", many).problem(503, "overloaded")
 	other.Leave()
 	require.Equal(t, 10_000, s.fromGitHub("secret", many).counts()[0], "the only request may exceed the limit")
-	_, reserved := s.api.deps.Ingest.Webhooks.Load()
+	_, reserved := s.deps.Ingest.Webhooks.Load()
 	require.Zero(t, reserved)
 }
 

@@ -13,11 +13,13 @@ import (
 	"github.com/google/uuid"
 
 	"penstock/client/apitype"
+	"penstock/emit"
 	"penstock/event"
 	"penstock/internal/limit/cores"
 	"penstock/internal/limit/unauthenticated"
 	"penstock/node/access"
 	"penstock/node/diagnose"
+	"penstock/node/dispatch/queue"
 	"penstock/node/ingest"
 	"penstock/node/sqs"
 )
@@ -30,10 +32,22 @@ type SQSConfig struct {
 	Evictable func(ctx context.Context, client string, may bool)
 }
 
+// queueAPI is what the SQS port needs beyond the checks of the HTTP port. Creating, purging and redriving a queue use
+// the handlers of the equivalent routes.
+type queueAPI struct {
+	queues       *queue.Service
+	traceReceive func(channel, emitter string, r emit.Received) event.Trace
+
+	channels channelAPI
+	emitters emitterAPI
+	jobs     jobAPI
+}
+
 // sqsPort serves the SQS port with the roles, limits, audit trail and drain of the HTTP port. Package sqs has the
 // protocol, and sqsCall is its engine.
 type sqsPort struct {
 	*API
+	queueAPI
 	SQSConfig
 	uploads  uploads
 	unread   unreadResponses
@@ -59,6 +73,7 @@ func (c *sqsCall) noteSend() {
 func (a *API) SQS(cfg SQSConfig) http.Handler {
 	return &sqsPort{
 		API:       a,
+		queueAPI:  a.forSQS,
 		SQSConfig: cfg,
 		unread:    unreadResponses{byCaller: map[string]int64{}},
 		verifier:  sqs.NewVerifier(),
@@ -138,7 +153,7 @@ func (c *sqsCall) serve() sqs.Response {
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.r.Context()), c.timeout())
 	defer cancel()
-	ctx = cores.Begin(ctx, c.deps.Cores, c.actor.Name)
+	ctx = cores.Begin(ctx, c.cores, c.actor.Name)
 	defer cores.Leave(ctx)
 	defer c.send.Leave()
 
@@ -155,10 +170,10 @@ func (c *sqsCall) authenticate() (q *sqs.Request, err error) {
 	defer func() { release() }()
 
 	switch {
-	case !c.deps.Access.Enabled() && signatureErr != nil && c.r.Method == http.MethodGet:
+	case !c.access.Enabled() && signatureErr != nil && c.r.Method == http.MethodGet:
 		err = errUnsignedGet
-	case !c.deps.Access.Enabled():
-		if c.actor, err = c.deps.Access.Identify(c.r); err == nil {
+	case !c.access.Enabled():
+		if c.actor, err = c.access.Identify(c.r); err == nil {
 			unauthenticated.MarkAuthenticated(c.r.Context())
 			body, release, err = c.readBody()
 		}
@@ -166,7 +181,7 @@ func (c *sqsCall) authenticate() (q *sqs.Request, err error) {
 		err = signatureErr
 	default:
 		c.keyID = signature.KeyID
-		c.actor, err = c.deps.Access.IdentifyKey(c.r, signature.KeyID, func(secret string) (err error) {
+		c.actor, err = c.access.IdentifyKey(c.r, signature.KeyID, func(secret string) (err error) {
 			if body, release, err = c.readBody(); err != nil {
 				return err
 			}
@@ -196,10 +211,10 @@ func (c *sqsCall) authenticate() (q *sqs.Request, err error) {
 // decode parses a large body on a reserved core. Only a send can be that large, so the caller's quota applies first.
 func (c *sqsCall) decode(body []byte) (*sqs.Request, error) {
 	ctx := context.Background()
-	producer := ingest.Producer{Actor: c.actor, Access: c.deps.Access}
+	producer := ingest.Producer{Actor: c.actor, Access: c.access}
 	large := len(body) > cores.Free
 	if large {
-		if over := c.deps.Access.Charge(c.actor, 0, 0); over != nil {
+		if over := c.access.Charge(c.actor, 0, 0); over != nil {
 			return nil, c.rejectUnparsed(producer, 0, reasonQuota, quotaError(over))
 		}
 
@@ -221,7 +236,7 @@ func (c *sqsCall) decode(body []byte) (*sqs.Request, error) {
 
 // rejectUnparsed counts and charges a request whose queue is not known, and returns err.
 func (c *sqsCall) rejectUnparsed(p ingest.Producer, bodyBytes int, reason string, err error) error {
-	c.deps.Ingest.RejectUnparsed(p, bodyBytes)
+	c.ingester.RejectUnparsed(p, bodyBytes)
 	c.metrics.rejections.count(rejection{reason: reason})
 	return err
 }
@@ -242,7 +257,7 @@ func (c *sqsCall) unauthenticated(err error) error {
 	if k := sqs.KindOf(err); k == sqs.ExpiredKey || (k.Status == http.StatusForbidden && k != sqs.Throttled) {
 		c.metrics.rejections.count(rejection{reason: apitype.KindUnauthorized})
 		if last, ok := c.lastSends.Load(c.keyID); ok {
-			c.deps.Diagnosis.NoteRejection(diagnose.Rejection{
+			c.diagnosis.NoteRejection(diagnose.Rejection{
 				Channel: last.(lastSend).channel,
 				Reason:  reason,
 				Caller:  "the access key " + last.(lastSend).actor + " at " + unauthenticated.Address(c.r.RemoteAddr),
@@ -255,7 +270,7 @@ func (c *sqsCall) unauthenticated(err error) error {
 // withCore returns a context for parsing or encoding a large text. It holds no core before cores.Step.
 func (c *sqsCall) withCore() (_ context.Context, leave func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), c.timeout())
-	ctx = cores.Begin(ctx, c.deps.Cores, c.actor.Name)
+	ctx = cores.Begin(ctx, c.cores, c.actor.Name)
 	cores.Exempt(ctx)
 	return ctx, func() {
 		cores.Leave(ctx)
@@ -301,7 +316,7 @@ func (c *sqsCall) readLargeBody(from io.Reader) (body []byte, release func(), er
 
 	address := unauthenticated.Address(c.r.RemoteAddr)
 	upload := c.uploads.newUpload(ctx, cancel, c.w, address)
-	reservation, ok := c.deps.Ingest.Unverified.EnterEvicting(address, func() bool { return upload.freeCapacity(ctx) })
+	reservation, ok := c.ingester.Unverified.EnterEvicting(address, func() bool { return upload.freeCapacity(ctx) })
 	if !ok {
 		return nil, func() {}, ingest.ErrNoCapacity
 	}

@@ -106,7 +106,7 @@ func (c *sqsCall) tellDiagnosis(r diagnose.Rejection) {
 	r.Channel = c.channel
 	r.Authenticated = true
 	r.Caller = senderName(c.actor, c.r)
-	c.deps.Diagnosis.NoteRejection(r)
+	c.diagnosis.NoteRejection(r)
 }
 
 // ingestError converts an error of package ingest.
@@ -163,7 +163,7 @@ func (c *sqsCall) uploadError(err error) error {
 	case late:
 		return sqs.Unavailable.Errorf("the body did not arrive in time")
 	case errors.Is(err, ingest.ErrNoCapacity):
-		return c.ingestError(c.deps.Ingest.NoCapacityError())
+		return c.ingestError(c.ingester.NoCapacityError())
 	}
 	return sqs.InvalidValue.Errorf("cannot read the body: %v", err)
 }

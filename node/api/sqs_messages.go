@@ -19,7 +19,7 @@ import (
 func queueOf(q sqs.Queue) queue.Queue { return queue.Queue{Name: q.Name, Ref: q.Ref} }
 
 // IDKey implements sqs.Messages.
-func (c *sqsCall) IDKey(q sqs.Queue) event.IDKey { return c.deps.Machine.IDKey(q.Ref.ChannelIndex) }
+func (c *sqsCall) IDKey(q sqs.Queue) event.IDKey { return c.machine.IDKey(q.Ref.ChannelIndex) }
 
 // Send implements sqs.Messages. Queue has admitted the request.
 func (c *sqsCall) Send(ctx context.Context, q sqs.Queue, convert sqs.Converter) ([]sqs.Sent, error) {
@@ -57,7 +57,7 @@ func (c *sqsCall) sendOnce(ctx context.Context, q sqs.Queue, convert sqs.Convert
 	}
 
 	// A follower gets the result before it applies the entry. Just after an election, it may not know the messages' timeline yet.
-	if applied, _ := c.deps.Machine.Applied(); applied < receipt.Timeline {
+	if applied, _ := c.machine.Applied(); applied < receipt.Timeline {
 		if err := c.catchUp(ctx); err != nil {
 			return nil, err
 		}
@@ -71,14 +71,14 @@ func (c *sqsCall) sendOnce(ctx context.Context, q sqs.Queue, convert sqs.Convert
 			continue
 		}
 		at := receipt.Position(committed)
-		sent[i] = sqs.Sent{ID: c.deps.Machine.MessageID(at), Place: c.placeOf(at)}
+		sent[i] = sqs.Sent{ID: c.machine.MessageID(at), Place: c.placeOf(at)}
 		committed++
 	}
 	return sent, nil
 }
 
 func (c *sqsCall) placeOf(p event.Position) sqs.Place {
-	timeline, _ := c.deps.Machine.TimelineAt(p.Index) // those of pending messages and remembered ids are never pruned
+	timeline, _ := c.machine.TimelineAt(p.Index) // those of pending messages and remembered ids are never pruned
 	return sqs.Place{Timeline: timeline.Base, Position: p}
 }
 
@@ -101,7 +101,7 @@ func (c *sqsCall) Receive(_ context.Context, q sqs.Queue, most int, lease *time.
 		defer c.Evictable(c.r.Context(), c.actor.Name, false)
 	}
 
-	got, err := c.deps.Queues.Receive(ctx, queueOf(q), queue.Poll{
+	got, err := c.queues.Receive(ctx, queueOf(q), queue.Poll{
 		Receive: emit.Receive{Worker: c.actor.Name, Most: most, Lease: *cmp.Or(lease, new(queue.DefaultLease))},
 		Wait:    wait,
 		Within:  c.timeout(),
@@ -112,7 +112,7 @@ func (c *sqsCall) Receive(_ context.Context, q sqs.Queue, most int, lease *time.
 	}
 
 	bytes := dataBytes(got)
-	c.deps.Access.Owe(c.actor, int64(len(got)), bytes)
+	c.access.Owe(c.actor, int64(len(got)), bytes)
 	if client.Err() != nil || c.r.Context().Err() != nil {
 		return nil, c.giveBack(ctx, q, got)
 	}
@@ -124,11 +124,11 @@ func (c *sqsCall) Receive(_ context.Context, q sqs.Queue, most int, lease *time.
 // queueAfter returns the queue with settings that are at least as new as the events that it has leased, which can be much newer
 // than the start of a long poll. If that fails, it returns older settings rather than leave the events leased to nobody.
 func (c *sqsCall) queueAfter(ctx context.Context, q sqs.Queue, got []emit.Received) sqs.Queue {
-	applied, _ := c.deps.Machine.Applied()
+	applied, _ := c.machine.Applied()
 	if slices.ContainsFunc(got, func(r emit.Received) bool { return r.Position.Index > applied }) {
 		ctx, cancel := context.WithTimeout(ctx, c.timeout())
 		defer cancel()
-		_, _ = c.deps.Cluster.ReadIndex(ctx)
+		_, _ = c.cluster.ReadIndex(ctx)
 	}
 
 	if now, ok := c.localQueue(q.Name); ok && now.Ref == q.Ref {
@@ -139,10 +139,10 @@ func (c *sqsCall) queueAfter(ctx context.Context, q sqs.Queue, got []emit.Receiv
 
 // admitLease checks the role again, because the access key may have expired or been revoked during a long poll.
 func (c *sqsCall) admitLease(q sqs.Queue) error {
-	if err := c.deps.Access.Allow(c.actor, needWorker, q.Name); err != nil {
+	if err := c.access.Allow(c.actor, needWorker, q.Name); err != nil {
 		return c.denied(err)
 	}
-	return cmp.Or(quotaError(c.deps.Access.Charge(c.actor, 0, 0)), c.capacityForResponse())
+	return cmp.Or(quotaError(c.access.Charge(c.actor, 0, 0)), c.capacityForResponse())
 }
 
 func dataBytes(got []emit.Received) (bytes int64) {
@@ -163,14 +163,14 @@ func (c *sqsCall) giveBack(ctx context.Context, q sqs.Queue, got []emit.Received
 		all[i].Receipt = r.Receipt
 	}
 
-	_, err := c.deps.Queues.Settle(ctx, queueOf(q), c.actor.Name, all)
+	_, err := c.queues.Settle(ctx, queueOf(q), c.actor.Name, all)
 	return err
 }
 
 func (c *sqsCall) leasedOf(q sqs.Queue, got []emit.Received) []sqs.Leased {
 	all := make([]sqs.Leased, len(got))
-	handles := c.deps.Queues.Handles(queueOf(q))
-	cal := c.deps.Machine.Calendar()
+	handles := c.queues.Handles(queueOf(q))
+	cal := c.machine.Calendar()
 
 	for i, r := range got {
 		all[i] = sqs.Leased{
@@ -180,9 +180,9 @@ func (c *sqsCall) leasedOf(q sqs.Queue, got []emit.Received) []sqs.Leased {
 			Form:          q.Body,
 			Receives:      r.Attempt,
 			FirstReceived: cal.Time(r.First),
-			Trace:         c.deps.TraceReceive(q.Channel.Name, q.Emitter.Name, r),
+			Trace:         c.traceReceive(q.Channel.Name, q.Emitter.Name, r),
 		}
-		id, sent := c.deps.Queues.Origin(r.Event, r.Position, r.Accepted)
+		id, sent := c.queues.Origin(r.Event, r.Position, r.Accepted)
 		all[i].ID = id
 		all[i].Sent = cal.Convert(sent)
 	}
@@ -194,7 +194,7 @@ var settleErrors = map[emit.Settled]error{emit.LeaseOver: sqs.ErrLeaseOver, emit
 // Settle implements sqs.Messages.
 func (c *sqsCall) Settle(ctx context.Context, q sqs.Queue, all []sqs.Settlement) ([]error, error) {
 	results := make([]error, len(all))
-	handles := c.deps.Queues.Handles(queueOf(q))
+	handles := c.queues.Handles(queueOf(q))
 
 	var valid []emit.Settlement
 	var indexes []int
@@ -214,7 +214,7 @@ func (c *sqsCall) Settle(ctx context.Context, q sqs.Queue, all []sqs.Settlement)
 		return nil, err
 	}
 
-	settled, err := c.deps.Queues.Settle(ctx, queueOf(q), c.actor.Name, valid)
+	settled, err := c.queues.Settle(ctx, queueOf(q), c.actor.Name, valid)
 	if err != nil {
 		return nil, c.queueError(q, err)
 	}
@@ -233,12 +233,12 @@ func (c *sqsCall) chargeExtensions(all []emit.Settlement) error {
 	if !slices.ContainsFunc(all, func(s emit.Settlement) bool { return !s.Acknowledge && s.Lease > 0 }) {
 		return nil
 	}
-	return quotaError(c.deps.Access.ChargeOnCredit(c.actor, int64(len(all)), extensionCredit))
+	return quotaError(c.access.ChargeOnCredit(c.actor, int64(len(all)), extensionCredit))
 }
 
 // Count implements sqs.Messages.
 func (c *sqsCall) Count(ctx context.Context, q sqs.Queue) (sqs.Counts, error) {
-	counts, err := c.deps.Queues.Count(ctx, queueOf(q))
+	counts, err := c.queues.Count(ctx, queueOf(q))
 	return sqs.Counts(counts), c.queueError(q, err)
 }
 

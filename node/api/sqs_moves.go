@@ -15,7 +15,7 @@ import (
 // StartMove implements sqs.Moves.
 func (c *sqsCall) StartMove(ctx context.Context, q sqs.Queue, destination string, interval time.Duration) (string, error) {
 	action := c.action(actionMove, q.Channel.Name+"/"+q.Emitter.Name)
-	from, _ := c.deps.Machine.Emitter(q.Ref) // the plan rejects a deleted queue
+	from, _ := c.machine.Emitter(q.Ref) // the plan rejects a deleted queue
 	ctx, err := c.granted(ctx, needOperator, q.Channel.Name)
 	if err != nil {
 		c.auditForbidden(ctx, action)
@@ -27,15 +27,15 @@ func (c *sqsCall) StartMove(ctx context.Context, q sqs.Queue, destination string
 		return "", c.denied(err)
 	}
 
-	j, prob := jobAPI{c.backend}.startMove(ctx, action, move, interval)
+	j, prob := c.jobs.startMove(ctx, action, move, interval)
 	return j.Name(), c.moveError(prob)
 }
 
 // MovesOf implements sqs.Moves.
 func (c *sqsCall) MovesOf(q sqs.Queue) (all []sqs.Move) {
-	for _, j := range slices.Backward(c.deps.Machine.Jobs()) {
+	for _, j := range slices.Backward(c.machine.Jobs()) {
 		if j.Move && j.EmitterRef == q.Ref {
-			all = append(all, moveOf(&j, c.deps.Machine.Calendar()))
+			all = append(all, moveOf(&j, c.machine.Calendar()))
 		}
 	}
 	return all
@@ -43,7 +43,6 @@ func (c *sqsCall) MovesOf(q sqs.Queue) (all []sqs.Move) {
 
 // CancelMove implements sqs.Moves.
 func (c *sqsCall) CancelMove(ctx context.Context, handle string) (moved uint64, err error) {
-	jobs := jobAPI{c.backend}
 	action := c.action("job.cancel", handle)
 	ctx, err = c.granted(ctx, needSomeOperator, "")
 	if err != nil {
@@ -54,23 +53,23 @@ func (c *sqsCall) CancelMove(ctx context.Context, handle string) (moved uint64, 
 	if err := c.catchUp(ctx); err != nil {
 		return 0, err
 	}
-	j, prob := jobs.find(handle)
+	j, prob := c.jobs.find(handle)
 	if prob != nil || !j.Move || j.State.Final() {
 		return 0, sqs.NoResource.Errorf("TaskHandle: no running task has this handle")
 	}
-	if err := c.mayOperate(c.actor, c.deps.Machine.JobChannels(j.JobStart)...); err != nil {
+	if err := c.mayOperate(c.actor, c.machine.JobChannels(j.JobStart)...); err != nil {
 		c.auditForbidden(ctx, action)
 		return 0, c.denied(err)
 	}
 
-	prob = c.audited(ctx, action, "", func() *problem { return jobs.commit(ctx, command.JobControl{ID: j.ID, State: command.JobCancelled}) })
+	prob = c.audited(ctx, action, "", func() *problem { return c.jobs.commit(ctx, command.JobControl{ID: j.ID, State: command.JobCancelled}) })
 	if prob != nil {
 		return 0, c.moveError(prob)
 	}
 
 	// If catching up fails, the count is merely a little stale.
 	if c.catchUp(ctx) == nil {
-		j, _ = c.deps.Machine.Job(j.ID)
+		j, _ = c.machine.Job(j.ID)
 	}
 	return j.Delivered, nil
 }

@@ -25,7 +25,7 @@ var (
 // catch up first. A caller without the role gets the same response whether or not the queue exists. A send is admitted to
 // ingest here, as soon as its role has been checked.
 func (c *sqsCall) Queue(ctx context.Context, name string, use sqs.Use) (sqs.Queue, error) {
-	sendIsHeld := func() bool { return use == sqs.ToSend && c.deps.Machine.Held() }
+	sendIsHeld := func() bool { return use == sqs.ToSend && c.machine.Held() }
 
 	q, ok := c.localQueue(name)
 	if !ok || sendIsHeld() || (use != sqs.ToSend && use != sqs.ToWork) {
@@ -59,7 +59,7 @@ func (c *sqsCall) Queue(ctx context.Context, name string, use sqs.Use) (sqs.Queu
 			c.noteSend()
 		}
 		var err error
-		if c.send, err = c.deps.Ingest.Enter(ctx, ingest.Producer{Actor: c.actor, Access: c.deps.Access}); err != nil {
+		if c.send, err = c.ingester.Enter(ctx, ingest.Producer{Actor: c.actor, Access: c.access}); err != nil {
 			return q, c.ingestError(err)
 		}
 	}
@@ -72,7 +72,7 @@ func (c *sqsCall) Queue(ctx context.Context, name string, use sqs.Use) (sqs.Queu
 
 // catchUp waits until this node has applied everything that was committed before the call.
 func (c *sqsCall) catchUp(ctx context.Context) error {
-	if _, err := c.deps.Cluster.ReadIndex(ctx); err != nil {
+	if _, err := c.cluster.ReadIndex(ctx); err != nil {
 		return c.readIndexError(err)
 	}
 	return nil
@@ -80,7 +80,7 @@ func (c *sqsCall) catchUp(ctx context.Context) error {
 
 // lacks names the role that the caller needs for a use, or returns "".
 func (c *sqsCall) lacks(use sqs.Use, queue, channel string) string {
-	has := func(need access.Need, on string) bool { return c.deps.Access.Allow(c.actor, need, on) == nil }
+	has := func(need access.Need, on string) bool { return c.access.Allow(c.actor, need, on) == nil }
 	switch {
 	case use == sqs.ToSend && !has(needProducer, channel):
 		return "producer for the queue's channel"
@@ -98,11 +98,11 @@ func (c *sqsCall) lacks(use sqs.Use, queue, channel string) string {
 // same version.
 func (c *sqsCall) localQueue(name string) (sqs.Queue, bool) {
 	for {
-		e, ok := c.deps.Machine.Queue(name)
+		e, ok := c.machine.Queue(name)
 		if !ok {
 			return sqs.Queue{}, false
 		}
-		if ch, _ := c.deps.Machine.ChannelByIndex(e.ChannelIndex); ch.Version == e.ChannelVersion {
+		if ch, _ := c.machine.ChannelByIndex(e.ChannelIndex); ch.Version == e.ChannelVersion {
 			return sqs.Queue{
 				Queue:   e.Spec.Queue,
 				Emitter: new(e.Spec),
@@ -127,7 +127,7 @@ func (c *sqsCall) Queues(ctx context.Context) ([]sqs.Queue, error) {
 	}
 
 	var all []sqs.Queue
-	for _, name := range c.deps.Machine.QueueNames() {
+	for _, name := range c.machine.QueueNames() {
 		if q, ok := c.localQueue(name); ok && c.lacks(sqs.ToDescribe, name, q.Channel.Name) == "" {
 			all = append(all, q)
 		}
@@ -137,11 +137,11 @@ func (c *sqsCall) Queues(ctx context.Context) ([]sqs.Queue, error) {
 
 // granted checks a role, and returns a context that lets other nodes check it again.
 func (c *sqsCall) granted(ctx context.Context, need access.Need, on string) (context.Context, error) {
-	if err := c.deps.Access.Allow(c.actor, need, on); err != nil {
+	if err := c.access.Allow(c.actor, need, on); err != nil {
 		return ctx, c.denied(err)
 	}
 
-	grant, err := c.deps.Access.Grant(c.actor, need, on)
+	grant, err := c.access.Grant(c.actor, need, on)
 	if err != nil {
 		return ctx, c.denied(err)
 	}
@@ -160,7 +160,7 @@ func (c *sqsCall) action(actionName, target string) audit.Action {
 
 func (c *sqsCall) auditForbidden(ctx context.Context, action audit.Action) {
 	if c.actor.Known() {
-		c.deps.Audit.Reject(ctx, action, "forbidden")
+		c.auditor.Reject(ctx, action, "forbidden")
 	}
 }
 
@@ -174,7 +174,7 @@ func (c *sqsCall) Put(ctx context.Context, want *spec.Channel, version uint64, r
 		return sqs.KindOf(err).Errorf("%v to create or change a queue of the channel %s", err, want.Name)
 	}
 
-	have, _ := c.deps.Machine.Channel(want.Name)
+	have, _ := c.machine.Channel(want.Name)
 	if have.Version != version {
 		return sqs.ErrChanged
 	}
@@ -187,7 +187,7 @@ func (c *sqsCall) Put(ctx context.Context, want *spec.Channel, version uint64, r
 		return sqs.InvalidValue.Errorf("%s", prob.Detail)
 	}
 
-	_, prob := channelAPI{backend: c.backend}.writeSpec(ctx, action, "", have, want, cmd)
+	_, prob := c.channels.writeSpec(ctx, action, "", have, want, cmd)
 	return c.changeError(prob)
 }
 
@@ -203,12 +203,12 @@ func (c *sqsCall) Delete(ctx context.Context, q sqs.Queue) error {
 	}
 
 	cmd := command.ChannelDelete{Name: name, Discard: true, IfIndex: q.Ref.ChannelIndex, IfVersion: q.Version}
-	_, prob := channelAPI{backend: c.backend}.changeChannel(ctx, action, "", cmd)
+	_, prob := c.channels.changeChannel(ctx, action, "", cmd)
 	return c.changeError(prob)
 }
 
 // EnforcesRetention implements sqs.Directory.
-func (c *sqsCall) EnforcesRetention() bool { return c.deps.Machine.EnforcesRetention() }
+func (c *sqsCall) EnforcesRetention() bool { return c.machine.EnforcesRetention() }
 
 // changeError converts the outcome of a change to a channel into an error of sqs.Directory.
 func (c *sqsCall) changeError(prob *problem) error {
@@ -225,9 +225,9 @@ func (c *sqsCall) Purge(ctx context.Context, q sqs.Queue) error {
 		return err
 	}
 
-	e, _ := c.deps.Machine.Emitter(q.Ref) // a deleted queue has nothing pending
+	e, _ := c.machine.Emitter(q.Ref) // a deleted queue has nothing pending
 	action := c.action(actionPurge, e.Channel+"/"+e.Emitter)
 	action.Routine = q.Temporary()
-	_, _, prob := c.purgeAll(ctx, action, e, e.CutSeq)
+	_, _, prob := c.emitters.purgeAll(ctx, action, e, e.CutSeq)
 	return c.actionError(prob)
 }

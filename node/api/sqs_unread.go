@@ -45,7 +45,7 @@ func (c *sqsCall) hold(bytes int64) {
 }
 
 func (c *sqsCall) capacityForResponse() error {
-	if limit := c.deps.Ingest.Config().InFlightBytes; !c.unread.admits(c.actor.Name, limit) {
+	if limit := c.ingester.Config().InFlightBytes; !c.unread.admits(c.actor.Name, limit) {
 		return sqs.Throttled.Errorf("the responses that %s has not read yet use its quota of limits.in_flight_bytes (%d)", c.actor.Name, limit)
 	}
 	return nil

@@ -21,7 +21,7 @@ import (
 // there is none.
 type statusAPI struct {
 	*backend
-	plugins *pluginChecker
+	diagnosis *diagnose.Service
 }
 
 const (
@@ -33,7 +33,7 @@ const (
 
 // begin gives this node a moment to catch up, and then returns the context for a read.
 func (a statusAPI) begin(r *http.Request) (context.Context, context.CancelFunc) {
-	if a.deps.Cluster.Status().Leader != "" {
+	if a.cluster.Status().Leader != "" {
 		ctx, cancel := context.WithTimeout(r.Context(), catchUpTimeout)
 		defer cancel()
 		_ = a.readIndex(ctx) // a failure shows up as a finding in the status
@@ -77,14 +77,14 @@ func (a statusAPI) status(r *http.Request) (apitype.Status, *problem) {
 
 	ctx, cancel := a.begin(r)
 	defer cancel()
-	out, err := a.deps.Diagnosis.Status(ctx, pattern, top, a.consumerOf(r))
+	out, err := a.diagnosis.Status(ctx, pattern, top, a.consumerOf(r))
 	return out, readProblemOrNil(err)
 }
 
 func (a statusAPI) tokens(r *http.Request) (apitype.TokenList, *problem) {
 	ctx, cancel := a.requestContext(r)
 	defer cancel()
-	out, err := a.deps.Diagnosis.Tokens(ctx)
+	out, err := a.diagnosis.Tokens(ctx)
 	return out, readProblemOrNil(err)
 }
 
@@ -105,7 +105,7 @@ func (a statusAPI) emitters(r *http.Request) (list[apitype.EmitterList], *proble
 		return list[apitype.EmitterList]{}, prob
 	}
 
-	out, err := a.deps.Diagnosis.Emitters(ctx, channel, a.consumerOf(r))
+	out, err := a.diagnosis.Emitters(ctx, channel, a.consumerOf(r))
 	return listOf(apitype.EmitterList{Emitters: []apitype.Emitter{}, Silent: out.Silent}, out.Emitters, itself), readProblemOrNil(err)
 }
 
@@ -118,12 +118,12 @@ func (a statusAPI) emitter(r *http.Request) (apitype.EmitterDetail, *problem) {
 		return apitype.EmitterDetail{}, prob
 	}
 
-	out, ok, err := a.deps.Diagnosis.Emitter(ctx, e.Channel, e.Emitter, a.consumerOf(r))
+	out, ok, err := a.diagnosis.Emitter(ctx, e.Channel, e.Emitter, a.consumerOf(r))
 	if err == nil && !ok {
 		return apitype.EmitterDetail{}, noSuchEmitter("the emitter was removed during the request")
 	}
 
-	out.RecentAttempts = a.deps.Diagnosis.RecentAttempts(ctx, e, isOn(r, "only_failed"))
+	out.RecentAttempts = a.diagnosis.RecentAttempts(ctx, e, isOn(r, "only_failed"))
 	return out, readProblemOrNil(err)
 }
 
@@ -134,7 +134,7 @@ func (a *backend) localEmitter(channel, name string) (fsm.EmitterInfo, *problem)
 		return fsm.EmitterInfo{}, prob
 	}
 
-	e, ok := a.deps.Machine.EmitterNamed(ch.Index, name)
+	e, ok := a.machine.EmitterNamed(ch.Index, name)
 	if !ok {
 		return e, noSuchEmitter(deadletter.UnknownEmitter(ch, name).Error())
 	}
@@ -166,5 +166,5 @@ func (a statusAPI) history(r *http.Request) (apitype.History, *problem) {
 
 	// The span exists, because checkQuery has validated the parameter.
 	span := slices.IndexFunc(history.Spans[:], func(s history.Span) bool { return s.Name == cmp.Or(q.Get("last"), "1h") })
-	return a.deps.Diagnosis.History(ctx, series, history.Spans[span]), nil
+	return a.diagnosis.History(ctx, series, history.Spans[span]), nil
 }

@@ -22,7 +22,8 @@ import (
 // tailAPI serves pages of events to consumers.
 type tailAPI struct {
 	*backend
-	pages *semaphore.Fair
+	pages  *semaphore.Fair
+	reader *logread.Reader
 }
 
 const (
@@ -75,13 +76,13 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 		return
 	}
 
-	first, err := a.deps.Reader.FirstOf(ch.Index)
+	first, err := a.reader.FirstOf(ch.Index)
 	if err != nil {
 		newProblem(http.StatusInternalServerError, apitype.KindInternal, "log not readable", err.Error()).write(w)
 		return
 	}
 	if q.from.IsZero() && !q.since.IsZero() {
-		q.from.Position = event.Position{Index: a.deps.Machine.IndexBefore(ch.Index, a.deps.Machine.Calendar().Stamp(q.since))}
+		q.from.Position = event.Position{Index: a.machine.IndexBefore(ch.Index, a.machine.Calendar().Stamp(q.since))}
 	}
 
 	slot := pageSlot{of: a.pages, owner: actorOf(r)}
@@ -94,15 +95,15 @@ func (a tailAPI) servePage(w http.ResponseWriter, r *http.Request, form string) 
 
 	// The only member with some entries may have gone down while the request waited, and the page then skipped them too. If it
 	// went down only after the scan, the response names too much as missing, which is the safer mistake.
-	if firstNow, err := a.deps.Reader.FirstOf(ch.Index); err == nil {
+	if firstNow, err := a.reader.FirstOf(ch.Index); err == nil {
 		first = max(first, firstNow)
 	}
-	next.skips = !q.exact && next.Index < max(first, a.deps.Reader.KeptFrom(ch.Index))
+	next.skips = !q.exact && next.Index < max(first, a.reader.KeptFrom(ch.Index))
 	if form == pageAsArray {
 		body = arrayOfLines(body)
 	}
 
-	applied := a.deps.Cluster.Applied()
+	applied := a.cluster.Applied()
 	h := w.Header()
 	h.Set("Content-Type", form)
 	h.Set("Cache-Control", "no-store")
@@ -142,7 +143,7 @@ func (a tailAPI) pageAfter(ctx context.Context, slot *pageSlot, channelIndex uin
 	}
 
 	// The timeline of an entry that doesn't exist yet is unknown.
-	if end == q.from.Position && q.from.lastRead() > a.deps.Cluster.Applied() {
+	if end == q.from.Position && q.from.lastRead() > a.cluster.Applied() {
 		return body, q.from, nil
 	}
 	return body, a.cursorAt(end), nil
@@ -150,7 +151,7 @@ func (a tailAPI) pageAfter(ctx context.Context, slot *pageSlot, channelIndex uin
 
 // catchUpWith makes this node current if the query's cursor is ahead of it, and reports whether the cursor can be checked.
 func (a tailAPI) catchUpWith(ctx context.Context, q tailQuery) (reached bool, err error) {
-	if q.from.lastRead() <= a.deps.Cluster.Applied() {
+	if q.from.lastRead() <= a.cluster.Applied() {
 		return true, nil
 	}
 	if q.wait > 0 {
@@ -166,7 +167,7 @@ func (a tailAPI) catchUpWith(ctx context.Context, q tailQuery) (reached bool, er
 
 // noteMissing tells the client if its page has skipped events of the channel that retention still keeps.
 func (a tailAPI) noteMissing(h http.Header, channelIndex, from, first uint64) {
-	m := a.deps.Machine
+	m := a.machine
 	from = max(from, m.HorizonOf(channelIndex), 1)
 	if from < first && m.SeqFrom(channelIndex, from) < m.SeqFrom(channelIndex, first) {
 		h.Set("Penstock-Missing", fmt.Sprintf("%d-%d", from, first-1))
@@ -250,7 +251,7 @@ func (a tailAPI) page(ctx context.Context, slot *pageSlot, channelIndex uint64, 
 			return nil, next, err
 		}
 
-		changed := a.deps.Machine.Changed()
+		changed := a.machine.Changed()
 		body, at, err := a.collect(ctx, channelIndex, next, q)
 		if !a.channelExists(channelIndex) {
 			return nil, next, errDeleted
@@ -260,7 +261,7 @@ func (a tailAPI) page(ctx context.Context, slot *pageSlot, channelIndex uint64, 
 		}
 
 		next = at
-		if applied := a.deps.Cluster.Applied(); next.Index <= applied {
+		if applied := a.cluster.Applied(); next.Index <= applied {
 			continue // the scan hit its limit before the end of the log
 		}
 
@@ -271,7 +272,7 @@ func (a tailAPI) page(ctx context.Context, slot *pageSlot, channelIndex uint64, 
 			}
 
 			// If catching up has brought new entries, scan one last time.
-			if next.Index > a.deps.Cluster.Applied() || slot.enter(ctx) != nil {
+			if next.Index > a.cluster.Applied() || slot.enter(ctx) != nil {
 				return nil, next, nil
 			}
 			q.wait = 0
@@ -318,7 +319,7 @@ func (a tailAPI) confirmCurrent(ctx context.Context) (confirmed bool, err error)
 	defer context.AfterFunc(a.drain.begun, cancel)()
 	defer context.AfterFunc(inputOf(ctx), cancel)()
 
-	_, err = a.deps.Cluster.ReadIndex(ctx)
+	_, err = a.cluster.ReadIndex(ctx)
 	if a.mustNotWait(ctx) {
 		return false, nil
 	}
@@ -361,23 +362,23 @@ func (a tailAPI) waitMore(ctx context.Context, slot *pageSlot, changed <-chan st
 
 // collect scans the applied log once. An empty page does not mean that the log has ended.
 func (a tailAPI) collect(ctx context.Context, channelIndex uint64, from event.Position, q tailQuery) ([]byte, event.Position, error) {
-	first, err := a.deps.Reader.FirstOf(channelIndex)
+	first, err := a.reader.FirstOf(channelIndex)
 	if err != nil {
 		return nil, from, err
 	}
 
 	// Read the cluster's index first, so that no command lies between applied and through.
-	through := a.deps.Cluster.Applied()
-	applied, _ := a.deps.Machine.Applied()
+	through := a.cluster.Applied()
+	applied, _ := a.machine.Applied()
 	to := applied
 	limit := q.limit
-	if begin := a.deps.Machine.EntryFrom(channelIndex, max(from.Index, first)); applied > begin {
+	if begin := a.machine.EntryFrom(channelIndex, max(from.Index, first)); applied > begin {
 		to = min(applied, begin+maxTailEntries)
 	}
 
-	scan := a.deps.Reader.Scan
+	scan := a.reader.Scan
 	if !q.exact {
-		scan = a.deps.Reader.Resume
+		scan = a.reader.Resume
 	}
 	scanCtx, cancel := context.WithTimeout(ctx, maxTailScan)
 	defer cancel()
@@ -385,7 +386,7 @@ func (a tailAPI) collect(ctx context.Context, channelIndex uint64, from event.Po
 	var body []byte
 	var decodeErr error
 	stoppedAt := event.Position{}
-	cal := a.deps.Machine.Calendar()
+	cal := a.machine.Calendar()
 	since := cal.Stamp(q.since)
 	next, err := scan(scanCtx, channelIndex, from, to, func(it logread.Item) bool {
 		if !q.since.IsZero() && it.Request.StampOf(it.I) < since {

@@ -77,7 +77,7 @@ func TestAnEmptyWaitConfirmsWithinTheTimeoutAndWithoutASlot(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
 		require.EqualValues(t, 1, s.ReadIndexCalls.Load())
-		require.Zero(t, s.api.pages.Held()+s.api.deps.Cores.Busy())
+		require.Zero(t, s.api.pages.Held()+s.deps.Cores.Busy())
 
 		(<-got).problem(503, "no-leader")
 		require.Equal(t, time.Second+s.api.timeout(), time.Since(begin))

@@ -81,7 +81,7 @@ func TestAPageEndsBeforeAnEntryThatCannotBeRead(t *testing.T) {
 	if third.Ordinal == 0 {
 		at = third.Index
 	}
-	s.api.deps.Reader = logread.New(damagedLog{s.Log, at}, s.Machine, 1<<20)
+	s.rewire(func(d *Deps) { d.Reader = logread.New(damagedLog{s.Log, at}, s.Machine, 1<<20) })
 
 	p := s.tail("")
 	require.Equal(t, []string{"0", "1", "2"}, p.ids)
@@ -112,7 +112,7 @@ func TestAPageReportsTheEventsThatWentMissingDuringItsRequest(t *testing.T) {
 	s.Send("orders", "old")
 	last, _ := s.Machine.Applied()
 	s.Send("orders", "new")
-	s.api.deps.Reader = logread.New(&shrinkingLog{Log: s.Log, first: last + 1}, s.Machine, 1<<20)
+	s.rewire(func(d *Deps) { d.Reader = logread.New(&shrinkingLog{Log: s.Log, first: last + 1}, s.Machine, 1<<20) })
 
 	response := s.get("/v1/channels/orders/events")
 
@@ -230,7 +230,7 @@ func carriedOrders(s *surface, ids []string, seqs ...uint64) (at []event.Positio
 	}
 	last, _ := s.Machine.Applied()
 	for _, seq := range seqs {
-		require.NoError(s.t, s.api.deps.Reader.Numbered(s.t.Context(), channel, seq, last, nil, func(n logread.Numbered) bool {
+		require.NoError(s.t, s.deps.Reader.Numbered(s.t.Context(), channel, seq, last, nil, func(n logread.Numbered) bool {
 			var events event.Joiner
 			require.NoError(s.t, events.Add(n.Request.Request, n.I))
 			span := command.Span{Position: n.Position(), Count: 1, Stamp: n.Request.StampOf(n.I)}
@@ -240,7 +240,7 @@ func carriedOrders(s *surface, ids []string, seqs ...uint64) (at []event.Positio
 		}))
 	}
 	s.Log.(*testbed.MemLog).DropBefore(last + 1)
-	s.api.deps.Reader = logread.New(s.Log, s.Machine, 1<<20) // with an empty cache
+	s.rewire(func(d *Deps) { d.Reader = logread.New(s.Log, s.Machine, 1<<20) }) // with an empty cache
 	return at
 }
 
@@ -371,7 +371,7 @@ func TestTailWaitsForTheNextEvent(t *testing.T) {
 		go func() { got <- s.tail(fmt.Sprintf("?from=%d&wait=10s", applied+1)) }()
 
 		synctest.Wait()
-		require.Zero(t, s.api.pages.Held()+s.api.deps.Cores.Busy(), "a waiting tail holds no slot and no core")
+		require.Zero(t, s.api.pages.Held()+s.deps.Cores.Busy(), "a waiting tail holds no slot and no core")
 
 		before := log.Reads()
 		time.Sleep(time.Second)

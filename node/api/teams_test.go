@@ -51,7 +51,7 @@ func (s *surface) requestsForC() map[string]teamRequest {
 
 func TestEveryRouteOfOperatorsKeepsATeamToItsChannels(t *testing.T) {
 	var clusterWide []string
-	for _, r := range newSurface(t).api.table() {
+	for _, r := range newSurface(t).api.routes {
 		if !slices.Contains(slices.Concat(r.need.Any, r.need.Also), access.Operator) {
 			continue
 		}
@@ -72,7 +72,7 @@ func TestEveryRouteOfOperatorsKeepsATeamToItsChannels(t *testing.T) {
 
 			// With a separate trail, any new entry in the log is an effect of the request.
 			audited := new(trail)
-			s.api.deps.Audit = audited
+			s.rewire(func(d *Deps) { d.Audit = audited })
 			before := s.Applied()
 
 			s.call(method, path, q.body, s.requireToken(`"operator:growth.*", "consumer:*"`)).problem(403, "forbidden")

@@ -12,7 +12,7 @@ import (
 func TestUnchangedChannelIsNotWritten(t *testing.T) {
 	s := newSurface(t)
 	tr := &trail{}
-	s.api.deps.Audit = tr
+	s.rewire(func(d *Deps) { d.Audit = tr })
 	const spec = `{"semantics":"at-least-once","order":"none"}`
 	var first, again map[string]any
 	s.call("PUT", "/v1/channels/orders", spec).ok(&first)

@@ -29,11 +29,11 @@ func TestWhoAmIAgreesWithWhatTheNodeAllows(t *testing.T) {
 
 		r := httptest.NewRequest("GET", "/", nil)
 		r.Header.Set("Authorization", strings.TrimPrefix(header, "Authorization: "))
-		actor, err := s.api.deps.Access.Identify(r)
+		actor, err := s.deps.Access.Identify(r)
 		require.NoError(t, err)
 		for _, role := range access.Roles {
 			for _, channel := range []string{"", "orders", "pay", "pay-eu", "pay-us"} {
-				allowed := s.api.deps.Access.Allow(actor, access.NeedAny(role), channel) == nil
+				allowed := s.deps.Access.Allow(actor, access.NeedAny(role), channel) == nil
 				require.Equal(t, allowed, c.Has(string(role), channel), "%s as %s of %q", name, role, channel)
 			}
 		}
