@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"penstock/internal/humanize"
+	"penstock/internal/newfile"
 	"penstock/node/config"
 	"penstock/node/storage"
 	"penstock/node/storage/backup"
@@ -249,7 +250,7 @@ Exit code 3 means that an object is missing or damaged. The error then names the
 			return fetch(a.payloadOut())
 		}
 
-		if err := writeNewFile(to, fetch); err != nil {
+		if err := newfile.Write(to, fetch); err != nil {
 			return err
 		}
 		return a.print(checkedBackup{File: to, Summary: &summary}, func(w io.Writer) {

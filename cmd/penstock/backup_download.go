@@ -8,6 +8,7 @@ import (
 	"io"
 	"time"
 
+	"penstock/internal/newfile"
 	"penstock/node/storage/backup"
 	"penstock/node/storage/backup/archive"
 	"penstock/node/storage/backup/encryption"
@@ -25,7 +26,7 @@ type backupRequest struct {
 func (a *app) takeBackup(ctx context.Context, request backupRequest) error {
 	// Check the file name before the node does any work.
 	if request.to != "" && request.to != "-" {
-		if err := checkNewFile(request.to); err != nil {
+		if err := newfile.Check(request.to); err != nil {
 			return err
 		}
 	}
@@ -88,7 +89,7 @@ func (a *app) saveBackup(request backupRequest, from *bufio.Reader) (result chec
 	if result.File == "" {
 		result.File = defaultBackupFile(result.Encrypted)
 	}
-	err = writeNewFile(result.File, save)
+	err = newfile.Write(result.File, save)
 	return result, err
 }
 

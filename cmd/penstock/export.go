@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"context"
@@ -9,11 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"maps"
 	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -22,7 +18,7 @@ import (
 	"penstock/client/apitype"
 	"penstock/dlq"
 	"penstock/internal/humanize"
-	"penstock/internal/vfs"
+	"penstock/internal/newfile"
 )
 
 func (a *app) dlqExportCommand() *cobra.Command {
@@ -46,7 +42,7 @@ the nodes in --addr have, names what is missing, and fails. With --file, a faile
 			if file == "" {
 				return a.exportTo(cmd.Context(), f, a.payloadOut())
 			}
-			return writeNewFile(file, func(w io.Writer) error { return a.exportTo(cmd.Context(), f, w) })
+			return newfile.Write(file, func(w io.Writer) error { return a.exportTo(cmd.Context(), f, w) })
 		},
 	}
 
@@ -222,47 +218,4 @@ func recordID(line []byte) (string, error) {
 		return "", fmt.Errorf("invalid dead-letter record: %w", err)
 	}
 	return head.ID, nil
-}
-
-// checkNewFile fails if the file exists.
-func checkNewFile(file string) error {
-	if _, err := os.Lstat(file); !errors.Is(err, fs.ErrNotExist) {
-		return errors.Join(fmt.Errorf("%s already exists", file), err)
-	}
-	return nil
-}
-
-// writeNewFile writes FILE.part and renames it when it is complete. A failure removes the partial file.
-func writeNewFile(file string, fill func(io.Writer) error) (err error) {
-	if err := checkNewFile(file); err != nil {
-		return err
-	}
-
-	// A run that was killed may have left a partial file behind.
-	part := file + ".part"
-	if err := os.Remove(part); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-
-	to, err := os.OpenFile(part, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-
-	// The file must be closed and removed whichever of these steps fails.
-	w := bufio.NewWriter(to)
-	if err = fill(w); err == nil {
-		err = w.Flush()
-	}
-	if err == nil {
-		err = to.Sync()
-	}
-	if err = errors.Join(err, to.Close()); err != nil {
-		return errors.Join(err, os.Remove(part))
-	}
-
-	if err := os.Rename(part, file); err != nil {
-		return err
-	}
-	return vfs.OS.SyncDir(filepath.Dir(file))
 }

@@ -1,4 +1,4 @@
-package main
+package channelrestore
 
 import (
 	"context"
@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path"
-	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -19,7 +19,7 @@ import (
 	"penstock/node/storage/backup/salvage"
 )
 
-func TestChannelRestoreChoosesAmongTheDeletionsThatMayHaveHappened(t *testing.T) {
+func TestARestoreChoosesAmongTheDeletionsThatMayHaveHappened(t *testing.T) {
 	orders := []string{"orders"}
 	deletions := possibleDeletions([]apitype.AuditRecord{
 		{Seq: 6, IDs: orders, Result: fsm.AuditRejected},
@@ -30,15 +30,15 @@ func TestChannelRestoreChoosesAmongTheDeletionsThatMayHaveHappened(t *testing.T)
 	}, "orders")
 
 	for flag, want := range map[uint64]uint64{0: 4, 3: 3, 2: 2} {
-		got, err := (&channelRestore{deletionSeq: flag}).chooseDeletion(deletions)
+		got, err := (&Restore{DeletionSeq: flag}).chooseDeletion(deletions)
 		require.NoError(t, err)
 		require.Equal(t, want, got.Seq)
 	}
-	_, err := (&channelRestore{deletionSeq: 6}).chooseDeletion(deletions)
+	_, err := (&Restore{DeletionSeq: 6}).chooseDeletion(deletions)
 	require.ErrorContains(t, err, "audit record 6 is not a deletion")
 }
 
-func TestChannelRestoreWarnsOfTheSourcesAsTheyAreNow(t *testing.T) {
+func TestARestoreWarnsOfTheSourcesAsTheyAreNow(t *testing.T) {
 	responses := map[string]any{
 		"restore": apitype.RestoreProgress{ID: "01", Copied: 1, Total: 1},
 		"sources": map[string]any{"sources": []apitype.Source{{Name: "a", State: "running"}, {Name: "b", State: "paused"}}},
@@ -55,7 +55,7 @@ func TestChannelRestoreWarnsOfTheSourcesAsTheyAreNow(t *testing.T) {
 
 	old := &salvage.Channel{}
 	old.Spec.Sources = []spec.Source{{Name: "a"}, {Name: "b"}}
-	warnings, err := (&channelRestore{client: api, name: "orders"}).stateWarnings(t.Context(), old)
+	warnings, err := (&Restore{Client: api, Channel: "orders"}).stateWarnings(t.Context(), old)
 	require.NoError(t, err)
 	require.Len(t, warnings, 2)
 	require.Contains(t, warnings[0], "source a is not paused")
@@ -71,13 +71,26 @@ func TestAnInterruptedRestoreReleasesOnlyAnExistingChannelWithoutCopies(t *testi
 		`{"holds":true,"placeholder":true}`: false,
 		`{"id":"01","total":2}`:             false,
 	} {
-		f := newFake(t, map[string]string{"GET /v1/channels/c/restore": progress, "POST /v1/channels/c/restore": progress})
-		c, err := client.New(client.Config{Addresses: []string{f.URL}})
+		var released atomic.Bool
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			var request apitype.RestoreRequest
+			if json.NewDecoder(r.Body).Decode(&request) == nil && request.Release {
+				released.Store(true)
+			}
+			w.Header().Set("Content-Type", "application/json")
+			_, _ = io.WriteString(w, progress)
+		}))
+		c, err := client.New(client.Config{Addresses: []string{server.URL}})
 		require.NoError(t, err)
 
-		r := &channelRestore{app: &app{stderr: io.Discard}, client: c, name: "c"}
+		r := &Restore{Client: c, Terminal: silentTerminal{}, Channel: "c"}
 		r.release(interrupted)
 		c.Close()
-		require.Equal(t, want, strings.Contains(strings.Join(f.requests, " "), `"release":true`), progress)
+		server.Close()
+		require.Equal(t, want, released.Load(), progress)
 	}
 }
+
+type silentTerminal struct{ Terminal }
+
+func (silentTerminal) Notef(string, ...any) {}
