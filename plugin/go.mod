@@ -3,6 +3,7 @@ module penstock/plugin
 go 1.27.0
 
 require (
+	github.com/aws/smithy-go v1.34.0
 	github.com/hashicorp/go-hclog v1.6.3
 	github.com/hashicorp/go-plugin v1.8.0
 	google.golang.org/grpc v1.86.0

@@ -96,12 +96,13 @@ func (s *Size) UnmarshalJSON(b []byte) error {
 	}
 
 	// Trimming the quotes is enough, because a valid size has no escapes.
-	size, err := parseSize(strings.TrimSuffix(strings.TrimPrefix(text, `"`), `"`))
+	size, err := ParseSize(strings.TrimSuffix(strings.TrimPrefix(text, `"`), `"`))
 	*s = size
 	return err
 }
 
-func parseSize(s string) (Size, error) {
+// ParseSize reads a whole number with its unit. Only 0 may omit the unit.
+func ParseSize(s string) (Size, error) {
 	if s == "0" {
 		return 0, nil
 	}

@@ -4,17 +4,16 @@ package awsconfig
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
-	"reflect"
+
+	"penstock/plugin/signin/awsguard"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/credentials/endpointcreds"
 	"github.com/aws/smithy-go/logging"
-	"github.com/aws/smithy-go/middleware"
 )
 
 // idleConnections is more than the number of requests that any client sends at once.
@@ -38,30 +37,6 @@ func Load(ctx context.Context, region string) (aws.Config, *http.Transport, erro
 	return cfg, transport, nil
 }
 
-var errInvalidResponse = errors.New("the container's credentials endpoint sent an invalid response")
-
-// guardEndpoint keeps the body "null" from ending the process. The SDK (credentials v1.22.2) decodes it to a nil pointer and
-// follows that in a goroutine of its own, where no caller can recover.
 func guardEndpoint(o *endpointcreds.Options) {
-	o.APIOptions = append(o.APIOptions, func(stack *middleware.Stack) error {
-		return stack.Initialize.Add(middleware.InitializeMiddlewareFunc("RejectNull", rejectNull), middleware.Before)
-	})
-}
-
-func rejectNull(
-	ctx context.Context, in middleware.InitializeInput, next middleware.InitializeHandler,
-) (out middleware.InitializeOutput, metadata middleware.Metadata, err error) {
-	// After an error status, the SDK panics while it decodes the response.
-	defer func() {
-		if recover() != nil {
-			err = errInvalidResponse
-		}
-	}()
-	out, metadata, err = next.HandleInitialize(ctx, in)
-
-	// After a success, it would panic later. The result's type is internal to the SDK, so only reflection can see the nil.
-	if err == nil && reflect.ValueOf(out.Result).IsNil() {
-		err = errInvalidResponse
-	}
-	return out, metadata, err
+	o.APIOptions = append(o.APIOptions, awsguard.RejectNull)
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"reflect"
 	"slices"
 	"strings"
 
@@ -17,9 +16,9 @@ import (
 	"github.com/aws/aws-sdk-go-v2/credentials/endpointcreds"
 	"github.com/aws/aws-sdk-go-v2/credentials/stscreds"
 	"github.com/aws/aws-sdk-go-v2/service/sts"
-	"github.com/aws/smithy-go/middleware"
 
 	"penstock/connect/internal/config"
+	"penstock/plugin/signin/awsguard"
 )
 
 // Settings is embedded in a connector's configuration. If it has no access key, the SDK's default credential chain is used.
@@ -82,31 +81,6 @@ func (s Settings) Load(ctx context.Context) (aws.Config, error) {
 	return c, nil
 }
 
-var errInvalidResponse = errors.New("the container's credentials endpoint sent an invalid response")
-
-// guardEndpoint keeps the body "null" from ending the process. The SDK (credentials v1.22.2) decodes it to a nil pointer and
-// follows that in a goroutine of its own, where no caller can recover. The node has the same guard, but this module
-// cannot import it.
 func guardEndpoint(o *endpointcreds.Options) {
-	o.APIOptions = append(o.APIOptions, func(stack *middleware.Stack) error {
-		return stack.Initialize.Add(middleware.InitializeMiddlewareFunc("RejectNull", rejectNull), middleware.Before)
-	})
-}
-
-func rejectNull(
-	ctx context.Context, in middleware.InitializeInput, next middleware.InitializeHandler,
-) (out middleware.InitializeOutput, metadata middleware.Metadata, err error) {
-	// After an error status, the SDK panics while it decodes the response.
-	defer func() {
-		if recover() != nil {
-			err = errInvalidResponse
-		}
-	}()
-	out, metadata, err = next.HandleInitialize(ctx, in)
-
-	// After a success, it would panic later. The result's type is internal to the SDK, so only reflection can see the nil.
-	if err == nil && reflect.ValueOf(out.Result).IsNil() {
-		err = errInvalidResponse
-	}
-	return out, metadata, err
+	o.APIOptions = append(o.APIOptions, awsguard.RejectNull)
 }

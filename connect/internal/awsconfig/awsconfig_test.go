@@ -7,6 +7,8 @@ import (
 	"os"
 	"testing"
 
+	"penstock/plugin/signin/awsguard"
+
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/sqs"
@@ -40,7 +42,7 @@ func TestNullFromTheCredentialsEndpointIsAnError(t *testing.T) {
 	for _, status := range []int{http.StatusOK, http.StatusNotFound, http.StatusInternalServerError} {
 		for _, body := range []string{"null", " null\n", "null {}"} {
 			_, err := retrieve(t, status, body)
-			require.ErrorIs(t, err, errInvalidResponse, "%d %q", status, body)
+			require.ErrorIs(t, err, awsguard.ErrInvalidResponse, "%d %q", status, body)
 		}
 	}
 }

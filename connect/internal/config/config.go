@@ -8,9 +8,9 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
+	"penstock/client/apitype"
 	"penstock/plugin"
 )
 
@@ -19,31 +19,13 @@ type Duration time.Duration
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (d *Duration) UnmarshalText(text []byte) error {
-	v, err := parseDuration(string(text))
+	v, err := apitype.ParseDuration(string(text))
 	if err != nil || v <= 0 {
 		return fmt.Errorf("%q is not a positive duration such as 10s", text)
 	}
 
 	*d = Duration(v)
 	return nil
-}
-
-// parseDuration accepts days, as the node does. It is a copy of apitype.ParseDuration, which this module does not import.
-func parseDuration(s string) (time.Duration, error) {
-	days, rest, hasDays := strings.Cut(s, "d")
-	if !hasDays {
-		return time.ParseDuration(s)
-	}
-	if len(days) > 20 || strings.Trim(days, "0123456789.") != "" {
-		return 0, fmt.Errorf("invalid duration %q", s)
-	}
-
-	// Writing the days as 24 terms in hours leaves fractions and overflow to the standard library.
-	d, err := time.ParseDuration(strings.Repeat(days+"h", 24) + rest)
-	if err != nil {
-		return 0, fmt.Errorf("invalid duration %q", s)
-	}
-	return d, nil
 }
 
 // TLS is the "tls" section of a configuration. An empty section verifies the server against the system's CAs.
