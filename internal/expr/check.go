@@ -97,7 +97,7 @@ func check(s *syntax, shape Shape) error {
 // fail records a mistake. It returns a type that fits everywhere.
 func (c *checker) fail(e ast.Expr, err error) staticType {
 	if c.err == nil {
-		c.err = fmt.Errorf("%s: %w", c.position(e), err)
+		c.err = errorAt(c.location(e), err)
 	}
 	return scalar(unknown)
 }

@@ -81,7 +81,7 @@ func compile(text string, shape Shape) (program, error) {
 
 func (c *compiler) fail(e ast.Expr, err error) {
 	if c.err == nil && err != nil {
-		c.err = fmt.Errorf("%s: %w", c.position(e), err)
+		c.err = errorAt(c.location(e), err)
 	}
 }
 

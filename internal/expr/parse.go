@@ -59,7 +59,7 @@ func parse(text string) (*syntax, error) {
 		if at.Line() < 1 { // the error concerns the whole text and has no position
 			return nil, errors.New(all[0].Message)
 		}
-		return nil, fmt.Errorf("%d:%d: %s%s", at.Line(), at.Column()+1, all[0].Message, operatorHint(text, at))
+		return nil, errorAt(at, errors.New(all[0].Message+operatorHint(text, at)))
 	}
 
 	s.tree = tree
@@ -130,9 +130,26 @@ func (s *syntax) number(e ast.Expr, n types.Int, m *meter) (*big.Rat, error) {
 	return m.parseNumber(text)
 }
 
+// Error is a mistake at a known place in an expression. Line and Column count from 1.
+type Error struct {
+	Line, Column int
+	Err          error
+}
+
+func (e *Error) Error() string { return fmt.Sprintf("%d:%d: %v", e.Line, e.Column, e.Err) }
+func (e *Error) Unwrap() error { return e.Err }
+
+func errorAt(at common.Location, err error) error {
+	return &Error{Line: at.Line(), Column: at.Column() + 1, Err: err}
+}
+
+func (s *syntax) location(e ast.Expr) common.Location {
+	return s.tree.SourceInfo().GetStartLocation(e.ID())
+}
+
 // position returns line:column.
 func (s *syntax) position(e ast.Expr) string {
-	at := s.tree.SourceInfo().GetStartLocation(e.ID())
+	at := s.location(e)
 	return fmt.Sprintf("%d:%d", at.Line(), at.Column()+1)
 }
 

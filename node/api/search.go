@@ -16,6 +16,7 @@ import (
 	"penstock/event"
 	"penstock/internal/accesslog"
 	"penstock/internal/calendar"
+	"penstock/internal/expr"
 	"penstock/internal/spec"
 	"penstock/node/search"
 )
@@ -62,7 +63,9 @@ func (a eventAPI) search(r *http.Request) (apitype.SearchResult, *problem) {
 	if bad, ok := errors.AsType[*search.FilterError](err); ok {
 		prob := badRequest(bad.Error())
 		prob.Field = "filter"
-		_, _ = fmt.Sscanf(bad.Err.Error(), "%d:%d:", &prob.Line, &prob.Column) // some mistakes have no position
+		if at, ok := errors.AsType[*expr.Error](bad.Err); ok {
+			prob.Line, prob.Column = at.Line, at.Column
+		}
 		return apitype.SearchResult{}, prob
 	}
 	switch {
