@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"penstock/internal/humanize"
 )
 
 const (
@@ -115,10 +117,10 @@ func (g grid) rewrite(change func(string) string) {
 
 // truncateText shortens s to limit characters, unless it is a number.
 func truncateText(s string, limit int) string {
-	if utf8.RuneCountInString(s) <= limit || strings.Trim(s, "0123456789.,") == "" {
+	if strings.Trim(s, "0123456789.,") == "" {
 		return s
 	}
-	return fmt.Sprintf("%.*s…", limit-1, s)
+	return humanize.Ellipsize(s, limit)
 }
 
 // asAge turns an RFC 3339 time into an age such as "2m ago", and leaves other texts alone.
@@ -127,15 +129,5 @@ func asAge(s string) string {
 	if err != nil {
 		return s
 	}
-
-	switch age := max(0, time.Since(t)); {
-	case age < 2*time.Minute:
-		return fmt.Sprintf("%ds ago", age/time.Second)
-	case age < 2*time.Hour:
-		return fmt.Sprintf("%dm ago", age/time.Minute)
-	case age < 48*time.Hour:
-		return fmt.Sprintf("%dh ago", age/time.Hour)
-	default:
-		return fmt.Sprintf("%dd ago", age/(24*time.Hour))
-	}
+	return humanize.ShortDuration(time.Since(t)) + " ago"
 }

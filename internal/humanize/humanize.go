@@ -27,20 +27,32 @@ func Count[N ~int | ~int64 | ~uint32 | ~uint64](n N, noun string) string {
 	return Number(n) + " " + noun
 }
 
+const day = 24 * time.Hour
+
 // Duration rounds d down to the largest unit of which it has at least two: "90 seconds", "14 minutes", "9 days".
 func Duration(d time.Duration) string {
-	const day = 24 * time.Hour
+	if d >= 365*day {
+		return "over a year"
+	}
+	return Count(inLargestUnit(d))
+}
+
+// ShortDuration is like Duration, for a narrow column: "90s", "14m", "9d".
+func ShortDuration(d time.Duration) string {
+	n, unit := inLargestUnit(d)
+	return fmt.Sprintf("%d%c", n, unit[0])
+}
+
+func inLargestUnit(d time.Duration) (n int64, unit string) {
 	switch d = max(d, 0); {
 	case d < 2*time.Minute:
-		return Count(int64(d/time.Second), "second")
+		return int64(d / time.Second), "second"
 	case d < 2*time.Hour:
-		return Count(int64(d/time.Minute), "minute")
+		return int64(d / time.Minute), "minute"
 	case d < 2*day:
-		return Count(int64(d/time.Hour), "hour")
-	case d < 365*day:
-		return Count(int64(d/day), "day")
+		return int64(d / time.Hour), "hour"
 	}
-	return "over a year"
+	return int64(d / day), "day"
 }
 
 // Latency formats a short time, given in seconds: "0.4 ms", "300 ms", "2.5 s".
@@ -84,9 +96,5 @@ func Sentence(text string) string {
 
 // Quote puts text in quotation marks, on one line and truncated to maxRunes. It does not make untrusted text safe.
 func Quote(text string, maxRunes int) string {
-	runes := []rune(strings.Join(strings.Fields(text), " "))
-	if len(runes) > maxRunes {
-		runes = append(runes[:maxRunes-1], '…')
-	}
-	return "“" + string(runes) + "”"
+	return "“" + Ellipsize(strings.Join(strings.Fields(text), " "), maxRunes) + "”"
 }

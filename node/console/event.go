@@ -296,13 +296,13 @@ func (view *eventView) readEvent() {
 		case "data":
 			view.Data, view.Cut = highlight(raw)
 		case "data_base64":
-			view.Data = []token{{Text: "base64: " + shorten(textOf(raw), maxData)}}
+			view.Data = []token{{Text: "base64: " + humanize.Truncate(textOf(raw), maxData)}}
 			view.Cut = len(raw) > maxData
 		case "datacontenttype":
 			view.DataType = textOf(raw)
 		case "id", "source", "type", "specversion", "partitionkey":
 		default:
-			view.Attributes = append(view.Attributes, [2]string{name, shorten(textOf(raw), 1000)})
+			view.Attributes = append(view.Attributes, [2]string{name, humanize.Truncate(textOf(raw), 1000)})
 		}
 	}
 
@@ -329,7 +329,7 @@ func highlight(data []byte) (tokens []token, cut bool) {
 
 	var indented bytes.Buffer
 	if tooComplex || json.Indent(&indented, data, "", "  ") != nil || indented.Len() > 2*maxData {
-		return []token{{Text: shorten(string(data), maxData)}}, len(data) > maxData
+		return []token{{Text: humanize.Truncate(string(data), maxData)}}, len(data) > maxData
 	}
 
 	for _, text := range jsonToken.FindAllString(indented.String(), -1) {

@@ -23,7 +23,7 @@ var functions = template.FuncMap{
 	"sentence":  humanize.Sentence,
 	"sentences": sentences,
 	"capital":   capital,
-	"shorten":   shorten,
+	"shorten":   humanize.Ellipsize,
 	"join":      strings.Join,
 	"brief":     brief,
 	"tone":      tone,
@@ -73,14 +73,6 @@ func command(args ...string) string {
 // phrases divides a command before each flag, so that a page can break its lines there and not at any hyphen.
 func phrases(line string) []string {
 	return strings.Split(strings.ReplaceAll(line, " --", "\x00--"), "\x00")
-}
-
-// shorten truncates text to at most limit bytes, and adds an ellipsis if it did.
-func shorten(text string, limit int) string {
-	if len(text) <= limit {
-		return text
-	}
-	return strings.ToValidUTF8(text[:limit], "") + "…"
 }
 
 func capital(text string) string {

@@ -25,8 +25,8 @@ const (
 // done completes an action. It stores the notice and sends the browser to a page, so that a reload does not repeat the action.
 func (v *visit) done(page string, n notice) error {
 	n.Tone = cmp.Or(n.Tone, "delivered")
-	n.Text = shorten(n.Text, maxNoticeText)
-	n.Quoted = shorten(n.Quoted, maxNoticeQuote)
+	n.Text = humanize.Truncate(n.Text, maxNoticeText)
+	n.Quoted = humanize.Truncate(n.Quoted, maxNoticeQuote)
 
 	// The action has already happened, so a shorter notice is better than an error. The second attempt fails only on a node
 	// that cannot perform any action.
