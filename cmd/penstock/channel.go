@@ -15,6 +15,7 @@ import (
 
 	"penstock/client"
 	"penstock/client/apitype"
+	"penstock/docs/reference"
 	"penstock/internal/humanize"
 	"penstock/internal/spec"
 	"penstock/internal/spec/specfile"
@@ -273,7 +274,7 @@ func (a *app) channelSchemaCommand() *cobra.Command {
 		Short: "Print the JSON Schema of channel files, for editors",
 		Args:  args(cobra.NoArgs),
 		RunE: func(*cobra.Command, []string) error {
-			_, err := a.stdout.Write(specfile.Schema())
+			_, err := io.WriteString(a.stdout, reference.ChannelSchema)
 			return err
 		},
 	}

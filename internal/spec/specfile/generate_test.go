@@ -46,7 +46,7 @@ func TestGeneratedSchemaFollowsTheDeclaredKeys(t *testing.T) {
 		}
 		return described
 	}
-	requireGenerated(t, "schema.json", string(yamlschema.Generate("Penstock channels", reflect.TypeFor[file](), describe)))
+	requireGenerated(t, "../../../docs/reference/channels.schema.json", string(yamlschema.Generate("Penstock channels", reflect.TypeFor[file](), describe)))
 }
 
 // keyTable matches a table with its marker, which lists sections as TYPE or TYPE=PREFIX.
