@@ -1,6 +1,7 @@
 package dlq
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"strings"
@@ -12,6 +13,7 @@ import (
 
 	"penstock/event"
 	"penstock/internal/delivery"
+	"penstock/internal/formats"
 	"penstock/internal/untrusted"
 	"penstock/internal/vfs"
 )
@@ -185,4 +187,23 @@ func lineOf(t *testing.T, r Record) string {
 	b, err := r.AppendLine(nil)
 	require.NoError(t, err)
 	return string(b)
+}
+
+// records calls fn for each valid record in a file, and logs and skips damaged lines.
+func (v *Volume) records(name string, size int64, fn func(Record) error) error {
+	return v.eachLine(name, size, func(at span, line []byte, whole bool) error {
+		err := errors.New("line is too long or torn")
+		var r Record
+		if line != nil && whole {
+			r, err = ParseLine(line)
+		}
+		if errors.Is(err, formats.ErrOtherVersion) {
+			return err
+		}
+		if err != nil {
+			v.log.Error("damaged line in dead-letter file skipped", "file", name, "byte", at.from, "error", err)
+			return nil
+		}
+		return fn(r)
+	})
 }

@@ -7,28 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
-
-	"penstock/internal/formats"
 )
-
-// records calls fn for each valid record in a file, and logs and skips damaged lines.
-func (v *Volume) records(name string, size int64, fn func(Record) error) error {
-	return v.eachLine(name, size, func(at span, line []byte, whole bool) error {
-		err := errors.New("line is too long or torn")
-		var r Record
-		if line != nil && whole {
-			r, err = ParseLine(line)
-		}
-		if errors.Is(err, formats.ErrOtherVersion) {
-			return err
-		}
-		if err != nil {
-			v.log.Error("damaged line in dead-letter file skipped", "file", name, "byte", at.from, "error", err)
-			return nil
-		}
-		return fn(r)
-	})
-}
 
 // eachLine calls fn for each line in the first size bytes of a file, or in the whole file if size is negative. The line
 // includes its newline and is only valid during the call. It is nil if it exceeds MaxLineBytes. whole is false for a last

@@ -73,7 +73,7 @@ func BenchmarkRequest(b *testing.B) {
 		b.Run(fmt.Sprintf("encode/events=%d", n), func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				if encoded, err = EncodeRequest(encoded[:0], RequestHeader{ChannelIndex: 7}, testKey, events, nil); err != nil {
+				if encoded, err = EncodeRequest(encoded[:0], RequestHeader{ChannelIndex: 7}, testKey, events, nil, nil); err != nil {
 					b.Fatal(err)
 				}
 			}

@@ -16,7 +16,7 @@ func TestGoldenRequestWithAConflictEncodesForEver(t *testing.T) {
 
 	events := []Event{sent, AsConflict(sent, IDKey{2}, content, nil)}
 	identities := []Identity{{Content: ContentHashOf(&sent), FirstWins: true}, {Content: content, ReusedID: sent.ID}}
-	request, err := EncodeIdentified(nil, RequestHeader{ChannelIndex: 7}, HashKey{1}, events, []bool{false, true}, identities)
+	request, err := EncodeRequest(nil, RequestHeader{ChannelIndex: 7}, HashKey{1}, events, []bool{false, true}, identities)
 
 	require.NoError(t, err)
 	frozen.Equal(t, "testdata/format/v1/batch-conflict.hex", []byte(hex.Dump(request)))

@@ -134,7 +134,7 @@ func TestGitHubPayloadsSurviveEachMode(t *testing.T) {
 		require.Equal(t, compact(t, b), compact(t, back.Data), name)
 		all = append(all, events...)
 	}
-	encoded, err := EncodeRequest(nil, RequestHeader{ChannelIndex: 3}, HashKey{}, all, nil)
+	encoded, err := EncodeRequest(nil, RequestHeader{ChannelIndex: 3}, HashKey{}, all, nil, nil)
 	require.NoError(t, err)
 	require.Less(t, len(encoded), 1<<20, "compressed")
 	b, err := DecodeRequest(encoded)

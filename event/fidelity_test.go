@@ -28,7 +28,7 @@ func TestOwnCorpus(t *testing.T) {
 func requireKept(t *testing.T, data []byte, e *Event, about string) {
 	t.Helper()
 	require.Equal(t, string(data), string(e.Data), about)
-	encoded, err := EncodeRequest(nil, RequestHeader{}, HashKey{}, []Event{*e}, nil)
+	encoded, err := EncodeRequest(nil, RequestHeader{}, HashKey{}, []Event{*e}, nil, nil)
 	require.NoError(t, err, about)
 	request, err := DecodeRequest(encoded)
 	require.NoError(t, err, about)
@@ -115,7 +115,7 @@ func TestDuplicatesInOneRequestShareTheirKey(t *testing.T) {
 		return Event{ID: id, Source: "s", Type: "t", Data: []byte(data), DataKind: DataJSON}
 	}
 	events := []Event{make("K1", "1"), make("K2", "2"), make("K1", "1"), make("K3", "3"), make("K2", "other")}
-	encoded, err := EncodeRequest(nil, RequestHeader{ChannelIndex: 9}, HashKey{1}, events, nil)
+	encoded, err := EncodeRequest(nil, RequestHeader{ChannelIndex: 9}, HashKey{1}, events, nil, nil)
 	require.NoError(t, err)
 	b, err := DecodeRequest(encoded)
 	require.NoError(t, err)

@@ -18,7 +18,7 @@ func TestJoinedEventsAreTheSame(t *testing.T) {
 			if rapid.Bool().Draw(t, "large") {
 				all = append(all, Event{ID: "l", Source: "/s", Type: "t", DataKind: DataText, Data: make([]byte, 8192)})
 			}
-			raw, err := EncodeRequest(nil, RequestHeader{ChannelIndex: 7, SpecVersion: 2}, HashKey{1}, all, nil)
+			raw, err := EncodeRequest(nil, RequestHeader{ChannelIndex: 7, SpecVersion: 2}, HashKey{1}, all, nil, nil)
 			require.NoError(t, err)
 			b, err := DecodeRequest(raw)
 			require.NoError(t, err)

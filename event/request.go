@@ -102,14 +102,9 @@ type Identity struct {
 	ReusedID string
 }
 
-// EncodeRequest appends a request of the events, growing dst once. poison is nil or has one flag per event. The
-// payload is compressed if that saves at least 1/16.
-func EncodeRequest(dst []byte, hdr RequestHeader, key HashKey, events []Event, poison []bool) ([]byte, error) {
-	return EncodeIdentified(dst, hdr, key, events, poison, nil)
-}
-
-// EncodeIdentified is EncodeRequest with one Identity for each event, unless identities is nil.
-func EncodeIdentified(dst []byte, hdr RequestHeader, key HashKey, events []Event, poison []bool, identities []Identity) ([]byte, error) {
+// EncodeRequest appends a request of the events, growing dst once. poison and identities are nil or have one element per
+// event. The payload is compressed if that saves at least 1/16.
+func EncodeRequest(dst []byte, hdr RequestHeader, key HashKey, events []Event, poison []bool, identities []Identity) ([]byte, error) {
 	if poison != nil && len(poison) != len(events) {
 		return nil, fmt.Errorf("encode batch: %d events, %d poison marks", len(events), len(poison))
 	}

@@ -77,7 +77,7 @@ func TestRequestRoundTrips(t *testing.T) {
 			poison[i] = rapid.Bool().Draw(t, "poison")
 		}
 		prefix := []byte("kept")
-		out, err := EncodeRequest(prefix, hdr, testKey, events, poison)
+		out, err := EncodeRequest(prefix, hdr, testKey, events, poison, nil)
 		require.NoError(t, err)
 		require.Equal(t, "kept", string(out[:4]))
 		b, err := DecodeRequest(out[4:])
@@ -168,7 +168,7 @@ func TestRequestFormatV1(t *testing.T) {
 		case "batch-empty":
 			marks = nil
 		}
-		encoded, err := EncodeRequest(nil, hdr, testKey, list, marks)
+		encoded, err := EncodeRequest(nil, hdr, testKey, list, marks, nil)
 		require.NoError(t, err)
 		require.Equal(t, name == "batch-s2", encoded[1]&flagS2 != 0, name)
 		path := filepath.Join("testdata", "format", "v1", name+".hex")
@@ -262,7 +262,7 @@ func TestIncompressiblePayloadsAreStoredRaw(t *testing.T) {
 		{"noise before few zeros", slices.Concat(noise, zeros[:5000]), false},
 	} {
 		name, data := x.name, x.data
-		out, err := EncodeRequest(nil, RequestHeader{}, testKey, []Event{{ID: "1", Data: data, DataKind: DataBinary}}, nil)
+		out, err := EncodeRequest(nil, RequestHeader{}, testKey, []Event{{ID: "1", Data: data, DataKind: DataBinary}}, nil, nil)
 		require.NoError(t, err)
 		require.Equal(t, x.compressed, out[1]&flagS2 != 0, name)
 		b, err := DecodeRequest(out)
@@ -277,7 +277,7 @@ func TestIncompressiblePayloadsAreStoredRaw(t *testing.T) {
 // allocation.
 func TestDamagedRequestsAreRejected(t *testing.T) {
 	hdr, events, poison := goldenEvents()
-	good, err := EncodeRequest(nil, hdr, testKey, events, poison)
+	good, err := EncodeRequest(nil, hdr, testKey, events, poison, nil)
 	require.NoError(t, err)
 	for n := range good {
 		_, err := DecodeRequest(good[:n])
@@ -309,7 +309,7 @@ func TestDamagedRequestsAreRejected(t *testing.T) {
 
 // A header that claims more bytes than exist causes no allocation.
 func TestHostileLengthsAllocateNothing(t *testing.T) {
-	good, err := EncodeRequest(nil, RequestHeader{}, testKey, []Event{{ID: "1", Data: make([]byte, 10_000), DataKind: DataBinary}}, nil)
+	good, err := EncodeRequest(nil, RequestHeader{}, testKey, []Event{{ID: "1", Data: make([]byte, 10_000), DataKind: DataBinary}}, nil, nil)
 	require.NoError(t, err)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
@@ -338,7 +338,7 @@ func TestLargeRequestsRoundTripAndTooLargeOnesAreRejected(t *testing.T) {
 	for i := range maxWindow>>20 + 2 {
 		events = append(events, Event{ID: fmt.Sprint(i), Source: "s", Type: "t", Data: data, DataKind: DataJSON})
 	}
-	out, err := EncodeRequest(nil, RequestHeader{}, testKey, events, nil)
+	out, err := EncodeRequest(nil, RequestHeader{}, testKey, events, nil, nil)
 	require.NoError(t, err)
 	b, err := DecodeRequest(out)
 	require.NoError(t, err)
@@ -348,21 +348,21 @@ func TestLargeRequestsRoundTripAndTooLargeOnesAreRejected(t *testing.T) {
 	for len(events) < MaxPayloadBytes>>20 {
 		events = append(events, events[0])
 	}
-	_, err = EncodeRequest(nil, RequestHeader{}, testKey, events, nil)
+	_, err = EncodeRequest(nil, RequestHeader{}, testKey, events, nil, nil)
 	require.Equal(t, int64(MaxPayloadBytes), requireRejected(t, err, TooLarge).Limit)
 }
 
 func TestEncodeRejectsValuesBeyondTheFormatsLimits(t *testing.T) {
-	_, err := EncodeRequest(nil, RequestHeader{}, testKey, []Event{{ID: "1"}}, []bool{})
+	_, err := EncodeRequest(nil, RequestHeader{}, testKey, []Event{{ID: "1"}}, []bool{}, nil)
 	require.ErrorContains(t, err, "1 events, 0 poison marks")
-	_, err = EncodeRequest(nil, RequestHeader{Offset: &Offset{Source: strings.Repeat("x", MaxOffsetNameBytes+1)}}, testKey, nil, nil)
+	_, err = EncodeRequest(nil, RequestHeader{Offset: &Offset{Source: strings.Repeat("x", MaxOffsetNameBytes+1)}}, testKey, nil, nil, nil)
 	require.ErrorContains(t, err, "more than 1024")
 }
 
 func FuzzDecodeRequest(f *testing.F) {
 	hdr, events, poison := goldenEvents()
 	for _, list := range [][]Event{events, events[:1], nil} {
-		b, err := EncodeRequest(nil, hdr, testKey, list, poison[:len(list)])
+		b, err := EncodeRequest(nil, hdr, testKey, list, poison[:len(list)], nil)
 		require.NoError(f, err)
 		f.Add(b)
 	}
@@ -425,7 +425,7 @@ func FuzzParseHTTP(f *testing.F) {
 			require.Equal(t, e.ID, back.ID)
 			require.Equal(t, e.DataKind, back.DataKind)
 		}
-		out, err := EncodeRequest(nil, RequestHeader{}, testKey, events, nil)
+		out, err := EncodeRequest(nil, RequestHeader{}, testKey, events, nil, nil)
 		require.NoError(t, err)
 		b, err := DecodeRequest(out)
 		require.NoError(t, err)

@@ -88,7 +88,7 @@ func TestAContextLeavesSpaceForAllOtherExtensions(t *testing.T) {
 		events := []Event{withExtensions(own)}
 		AddTrace(events, Trace{someParent, "a=1"})
 		require.Equal(t, own < MaxExtensions, events[0].SetKey("k"))
-		encoded, err := EncodeRequest(nil, RequestHeader{}, HashKey{}, events, nil)
+		encoded, err := EncodeRequest(nil, RequestHeader{}, HashKey{}, events, nil, nil)
 		require.NoError(t, err)
 		request, err := DecodeRequest(encoded)
 		require.NoError(t, err)
@@ -112,7 +112,7 @@ func TestCopiesOfAContextNeverOverfillARequest(t *testing.T) {
 		}
 		AddTrace(events, long)
 		require.Equal(t, c.want, SharedTrace(len(events), func(i int) *Event { return &events[i] }), "%d of %d bytes", c.events, c.bytes)
-		encoded, err := EncodeRequest(nil, RequestHeader{}, HashKey{}, events, nil)
+		encoded, err := EncodeRequest(nil, RequestHeader{}, HashKey{}, events, nil, nil)
 		require.NoError(t, err)
 		require.Less(t, len(encoded), 8<<20)
 	}

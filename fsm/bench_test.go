@@ -40,7 +40,7 @@ func BenchmarkApply(b *testing.B) {
 
 		r.stamp += 1e6
 		r.index++
-		data := command.AppendEntry(nil, r.stamp, [][]byte{command.EncodeRequest(body)})
+		data := command.AppendEntry(nil, r.stamp, [][]byte{command.Encode(command.Request{Body: body})})
 		if _, err := r.m.Apply(r.index, 1, data); err != nil {
 			b.Fatal(err)
 		}

@@ -43,7 +43,7 @@ func TestCheckDetectsANewerFormatInEveryKindOfCommand(t *testing.T) {
 
 	carry.Body = []byte{requestFormat + 1}
 	for name, raw := range map[string][]byte{
-		"event batch":         command.EncodeRequest([]byte{requestFormat + 1}),
+		"event batch":         command.Encode(command.Request{Body: []byte{requestFormat + 1}}),
 		"event batch carried": command.Encode(carry),
 		"feature level":       command.Encode(command.Feature{Level: FeatureLevel + 1}),
 		"version of a kind":   {byte(command.KindTick), 2},
@@ -56,6 +56,6 @@ func TestCheckDetectsANewerFormatInEveryKindOfCommand(t *testing.T) {
 
 // Check runs for every request of events, so it must not copy or decode the body.
 func TestCheckOfEventsAllocatesNothing(t *testing.T) {
-	request := command.EncodeRequest(append([]byte{requestFormat}, make([]byte, 1<<20)...))
+	request := command.Encode(command.Request{Body: append([]byte{requestFormat}, make([]byte, 1<<20)...)})
 	require.Zero(t, testing.AllocsPerRun(100, func() { _ = Check(request) }))
 }

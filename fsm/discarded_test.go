@@ -214,7 +214,7 @@ func TestGoldenSnapshotWithDiscardsRestoresForEver(t *testing.T) {
 	r.withdraw(r.withdrawalOf("3", 3))
 
 	invalid := []event.Event{{ID: "6", Source: "/s", Type: "old"}}
-	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: e.ChannelIndex, SpecVersion: e.ChannelVersion}, event.HashKey{}, invalid, []bool{true})
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: e.ChannelIndex, SpecVersion: e.ChannelVersion}, event.HashKey{}, invalid, []bool{true}, nil)
 	require.NoError(t, err)
 	r.apply(command.Request{Body: body})
 

@@ -86,7 +86,7 @@ func TestNewValueFromAnOlderLeaderIsAppliedAsOlderNodesDo(t *testing.T) {
 
 func TestCheckEnabledOfEventsAllocatesNothing(t *testing.T) {
 	m := newHarness(t).m
-	request := command.EncodeRequest([]byte{requestFormat})
+	request := command.Encode(command.Request{Body: []byte{requestFormat}})
 	require.Zero(t, testing.AllocsPerRun(100, func() { _ = m.CheckEnabled(request) }))
 }
 

@@ -154,8 +154,8 @@ func requestOf(t require.TestingT, channel, version uint64, offset *event.Offset
 		events = append(events, e)
 	}
 
-	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: channel, SpecVersion: version, Offset: offset},
-		event.HashKey{1}, events, make([]bool, len(events)))
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: channel, SpecVersion: version, Offset: offset}, event.HashKey{1}, events, make([]bool, len(events)), nil)
+
 	require.NoError(t, err)
 	return command.Request{Body: body}
 }

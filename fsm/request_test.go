@@ -234,7 +234,7 @@ func TestDedupSpansProducersAndLeaders(t *testing.T) {
 	require.EqualValues(t, 1, r.send("c", "k1").Duplicates)
 
 	events := []event.Event{{ID: "k1", Source: "/other", Type: "t", DataKind: event.DataJSON, Data: []byte("1")}}
-	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: c.Index, SpecVersion: c.Version}, event.HashKey{1}, events, make([]bool, 1))
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: c.Index, SpecVersion: c.Version}, event.HashKey{1}, events, make([]bool, 1), nil)
 	require.NoError(t, err)
 	res, err = command.DecodeRequestResult(r.apply(command.Request{Body: body})[0])
 	require.NoError(t, err)

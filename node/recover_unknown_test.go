@@ -65,7 +65,7 @@ func runToTheEnd(t *testing.T, cfg config.Config) (code int, err error) {
 // Such a node once exited with code 1 at each start. Its supervisor restarted it for ever, and no recovery helped.
 func TestNodeCanRecoverFromAnUnknownEntry(t *testing.T) {
 	for name, raw := range map[string][]byte{
-		"kind": {99, 1, 2, 3}, "version": {byte(command.KindTick), 2}, "event batch": command.EncodeRequest([]byte{2, 0}),
+		"kind": {99, 1, 2, 3}, "version": {byte(command.KindTick), 2}, "event batch": command.Encode(command.Request{Body: []byte{2, 0}}),
 		"feature level": command.Encode(command.Feature{Level: 1000}), "malformed frame": {99},
 	} {
 		bubble.Run(t, name, func(t *testing.T) {

@@ -62,15 +62,6 @@ func (m Method[In, Out]) Handle(mux Mux, serve func(context.Context, In) (Out, e
 	})
 }
 
-// Messages returns a value of the request's type and one of the response's, by name. Tests compare their fields with
-// those of the last release.
-func (m Method[In, Out]) Messages() map[string]any {
-	return map[string]any{
-		string(m) + ":request":  new(In),
-		string(m) + ":response": new(Out),
-	}
-}
-
 // DecodeRequest decodes another node's JSON request into the pointer v. It fails with the name of any unknown field, at any
 // depth, because ignoring a field that narrows a request would apply the request to the wrong events.
 func DecodeRequest(request []byte, v any) error {

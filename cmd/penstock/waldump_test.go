@@ -23,10 +23,10 @@ func dataDir(t *testing.T, n int) string {
 	l, err := wal.Open(filepath.Join(dir, "wal"), wal.Config{SegmentBytes: 1 << 20, Logger: slog.New(slog.DiscardHandler)})
 	require.NoError(t, err)
 	for i := range n {
-		body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: 2, SpecVersion: 2, Offset: &event.Offset{Source: "s", Partition: "0", SourceOffset: event.SourceOffset{Position: uint64(i), Record: 7}}},
-			event.HashKey{1}, []event.Event{{ID: "a", Source: "/s", Type: "t", DataKind: event.DataJSON, Data: []byte(strings.Repeat("1", 100))}}, nil)
+		body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: 2, SpecVersion: 2, Offset: &event.Offset{Source: "s", Partition: "0", SourceOffset: event.SourceOffset{Position: uint64(i), Record: 7}}}, event.HashKey{1}, []event.Event{{ID: "a", Source: "/s", Type: "t", DataKind: event.DataJSON, Data: []byte(strings.Repeat("1", 100))}}, nil, nil)
+
 		require.NoError(t, err)
-		data := command.AppendEntry(nil, 1_700_000_000_000_000_000, [][]byte{command.EncodeRequest(body)})
+		data := command.AppendEntry(nil, 1_700_000_000_000_000_000, [][]byte{command.Encode(command.Request{Body: body})})
 		require.NoError(t, l.StoreLogs([]*raft.Log{{Index: uint64(i + 1), Term: 3, Type: raft.LogCommand, Data: data}}))
 	}
 	require.NoError(t, l.Close())

@@ -62,7 +62,7 @@ func newGrower(t testing.TB, m *fsm.Machine, ids uint64) *grower {
 	for i := range events {
 		events[i] = event.Event{ID: fmt.Sprint(i), Source: "/s", Type: "t", DataKind: event.DataJSON, Data: []byte(`{"n":1}`)}
 	}
-	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: info.Index, SpecVersion: info.Version}, event.HashKey{1}, events, nil)
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: info.Index, SpecVersion: info.Version}, event.HashKey{1}, events, nil, nil)
 	require.NoError(t, err)
 
 	// Find the dedup keys in the encoded request, so that grow can overwrite them.
@@ -78,7 +78,7 @@ func newGrower(t testing.TB, m *fsm.Machine, ids uint64) *grower {
 		}
 	}
 
-	g.body = command.EncodeRequest(body)
+	g.body = command.Encode(command.Request{Body: body})
 	for i := range g.keys {
 		g.keys[i] += len(g.body) - len(body)
 	}

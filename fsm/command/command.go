@@ -154,11 +154,6 @@ const version = 1
 // Encode returns the bytes of one command.
 func Encode(c Command) []byte { return c.Append(nil) }
 
-// EncodeRequest wraps the output of event.EncodeRequest in a command.
-func EncodeRequest(body []byte) []byte {
-	return Request{Body: body}.Append(make([]byte, 0, len(body)+2))
-}
-
 // Split returns a command's kind and its body, which aliases b. It returns ErrUnknown for an unknown kind or
 // version.
 func Split(b []byte) (Kind, []byte, error) {

@@ -66,7 +66,7 @@ func (s *surface) putOffsets(n int) {
 	var all []command.Command
 	for i := range n {
 		offset := &event.Offset{Source: swelling, Partition: fmt.Sprint(swelling, i)}
-		body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: info.Index, SpecVersion: info.Version, Offset: offset}, event.HashKey{1}, nil, nil)
+		body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: info.Index, SpecVersion: info.Version, Offset: offset}, event.HashKey{1}, nil, nil, nil)
 		require.NoError(s.t, err)
 		all = append(all, command.Request{Body: body})
 	}

@@ -4,14 +4,15 @@ import (
 	"testing"
 
 	"penstock/internal/testkit/frozen"
+	"penstock/node/internal/testbed"
 )
 
 func TestCallsBetweenNodesKeepTheirFields(t *testing.T) {
 	frozen.JSON(t, "testdata/format/calls.txt",
-		attemptsMethod.Messages(),
-		hashesMethod.Messages(),
-		historyMethod.Messages(),
-		reportMethod.Messages(),
-		secretsMethod.Messages(),
+		testbed.Messages(attemptsMethod),
+		testbed.Messages(hashesMethod),
+		testbed.Messages(historyMethod),
+		testbed.Messages(reportMethod),
+		testbed.Messages(secretsMethod),
 	)
 }

@@ -146,8 +146,6 @@ func (k kind) rank() int {
 	return kinds[panicked].rank
 }
 
-func (k kind) summary() string { return kinds[k].summary }
-
 // is reports whether the finding is of this kind.
 func (k kind) is(f apitype.Finding) bool { return f.Kind == string(k) }
 

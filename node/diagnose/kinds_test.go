@@ -22,7 +22,7 @@ func TestKindsAreRankedInTheOrderOfTheirTableAndHaveASummary(t *testing.T) {
 	for i, row := range rows {
 		k := kind(row[1])
 		require.Equal(t, i, k.rank(), k)
-		require.Regexp(t, `^[A-Z][^{}\n]+\.$`, k.summary(), k)
+		require.Regexp(t, `^[A-Z][^{}\n]+\.$`, kinds[k].summary, k)
 	}
 }
 
@@ -41,7 +41,7 @@ func TestAlertRulesHaveTheSummaryOfEachKind(t *testing.T) {
 	var sentences strings.Builder
 	keyword := "if"
 	for _, k := range slices.Sorted(maps.Keys(kinds)) {
-		fmt.Fprintf(&sentences, "%s{{- %s eq $kind %q }}%s\n", indent, keyword, k, k.summary())
+		fmt.Fprintf(&sentences, "%s{{- %s eq $kind %q }}%s\n", indent, keyword, k, kinds[k].summary)
 		keyword = "else if"
 	}
 	// The nodes may be newer than the rules.

@@ -199,7 +199,7 @@ func TestASourcesInvalidRecordCommitsAsPoisonWhereAProducersIsRejected(t *testin
 	_, err := s.accept(t.Context(), ch, Progress{}, records)
 	require.Equal(t, Invalid, ReasonOf(err))
 
-	cmd, err := s.EncodeRecords(t.Context(), command.EncodeRequest(nil), ch, records, new(Conflicts))
+	cmd, err := s.EncodeRecords(t.Context(), command.Encode(command.Request{Body: nil}), ch, records, new(Conflicts))
 	require.NoError(t, err)
 	result, err := command.CommitEncoded[command.RequestResult](t.Context(), bed, cmd)
 	require.NoError(t, err)

@@ -62,7 +62,7 @@ func remember(t *testing.T, m *fsm.Machine, count int) {
 		for i := range events {
 			events[i] = event.Event{ID: fmt.Sprint(n + i), Source: "/s", Type: "t", DataKind: event.DataJSON, Data: []byte(`1`)}
 		}
-		b, err := event.EncodeRequest(command.EncodeRequest(nil), event.RequestHeader{ChannelIndex: info.Index, SpecVersion: info.Version}, key, events, nil)
+		b, err := event.EncodeRequest(command.Encode(command.Request{Body: nil}), event.RequestHeader{ChannelIndex: info.Index, SpecVersion: info.Version}, key, events, nil, nil)
 		require.NoError(t, err)
 		apply(b)
 	}

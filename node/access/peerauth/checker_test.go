@@ -157,7 +157,7 @@ func request(t testing.TB, channel uint64, offset *event.Offset, sources ...stri
 	for _, source := range sources {
 		events = append(events, event.Event{ID: "1", Source: source, Type: "t"})
 	}
-	b, err := event.EncodeRequest(command.EncodeRequest(nil), event.RequestHeader{ChannelIndex: channel, Offset: offset}, event.HashKey{}, events, nil)
+	b, err := event.EncodeRequest(command.Encode(command.Request{Body: nil}), event.RequestHeader{ChannelIndex: channel, Offset: offset}, event.HashKey{}, events, nil, nil)
 	require.NoError(t, err)
 	return b
 }

@@ -79,8 +79,8 @@ func newCut(t *testing.T) *cut {
 	x := &cut{Bed: b, e: b.Own(b.Emitter("c", "e"), "n1")}
 	info, _ := b.Machine.Channel("c")
 	events := []event.Event{testbed.Event("k0"), testbed.Event("k1"), testbed.Event("k2"), testbed.Event("k3")}
-	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: info.Index, SpecVersion: info.Version}, event.HashKey{1}, events,
-		[]bool{false, true, false, false})
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: info.Index, SpecVersion: info.Version}, event.HashKey{1}, events, []bool{false, true, false, false}, nil)
+
 	require.NoError(t, err)
 	index, _ := b.Commit(command.Request{Body: body})
 	for i := range events {

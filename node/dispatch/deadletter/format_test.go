@@ -6,15 +6,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/testkit/frozen"
+	"penstock/node/internal/testbed"
 )
 
 func TestCallsBetweenNodesKeepTheirFields(t *testing.T) {
 	frozen.JSON(t, "testdata/format/calls.txt",
-		attemptsMethod.Messages(),
-		recordsMethod.Messages(),
-		replayMethod.Messages(),
+		testbed.Messages(attemptsMethod),
+		testbed.Messages(recordsMethod),
+		testbed.Messages(replayMethod),
 	)
-	frozen.JSON(t, "testdata/format/hand-over.txt", handOverMethod.Messages())
+	frozen.JSON(t, "testdata/format/hand-over.txt", testbed.Messages(handOverMethod))
 }
 
 func TestRecordsKeepTheirBinaryFormat(t *testing.T) {

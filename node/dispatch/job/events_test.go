@@ -46,7 +46,7 @@ func (h *harness) acceptAsInvalid(events ...event.Event) {
 	}
 
 	header := event.RequestHeader{ChannelIndex: e.ChannelIndex, SpecVersion: e.ChannelVersion}
-	body, err := event.EncodeRequest(nil, header, event.HashKey{1}, events, invalid)
+	body, err := event.EncodeRequest(nil, header, event.HashKey{1}, events, invalid, nil)
 	require.NoError(h.t, err)
 	index, _ := h.Commit(command.Request{Body: body})
 

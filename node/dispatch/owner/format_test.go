@@ -4,8 +4,9 @@ import (
 	"testing"
 
 	"penstock/internal/testkit/frozen"
+	"penstock/node/internal/testbed"
 )
 
 func TestCallsBetweenNodesKeepTheirFields(t *testing.T) {
-	frozen.JSON(t, "testdata/format/calls.txt", surveyMethod.Messages())
+	frozen.JSON(t, "testdata/format/calls.txt", testbed.Messages(surveyMethod))
 }

@@ -15,7 +15,7 @@ import (
 func (b *parkingBed) sendInvalid(id string) command.Outcome {
 	e := b.Emitter("orders", "out")
 	header := event.RequestHeader{ChannelIndex: e.ChannelIndex, SpecVersion: e.ChannelVersion}
-	body, err := event.EncodeRequest(nil, header, event.HashKey{1}, []event.Event{testbed.Event(id)}, []bool{true})
+	body, err := event.EncodeRequest(nil, header, event.HashKey{1}, []event.Event{testbed.Event(id)}, []bool{true}, nil)
 	require.NoError(b.t, err)
 
 	index, _ := b.Commit(command.Request{Body: body})

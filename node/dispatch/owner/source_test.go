@@ -290,8 +290,8 @@ func TestPoisonKeysAndPriorAttemptsComeWithTheBatch(t *testing.T) {
 	ch, _ := b.Machine.Channel("orders")
 	good, bad := testbed.Event("a"), testbed.Event("b")
 	good.Subject = "key"
-	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: ch.Index, SpecVersion: ch.Version}, event.HashKey{1},
-		[]event.Event{good, bad}, []bool{false, true})
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: ch.Index, SpecVersion: ch.Version}, event.HashKey{1}, []event.Event{good, bad}, []bool{false, true}, nil)
+
 	require.NoError(t, err)
 	b.Commit(command.Request{Body: body})
 

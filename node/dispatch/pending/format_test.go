@@ -6,19 +6,20 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/testkit/frozen"
+	"penstock/node/internal/testbed"
 )
 
 func TestCallsBetweenNodesKeepTheirFields(t *testing.T) {
 	frozen.JSON(t, "testdata/format/calls.txt",
-		cancelEventMethod.Messages(),
-		cancelOneMethod.Messages(),
-		cancelSelectedMethod.Messages(),
-		purgeMethod.Messages(),
-		inspectMethod.Messages(),
-		listMethod.Messages(),
-		retryMethod.Messages(),
-		sendMethod.Messages(),
-		testMethod.Messages(),
+		testbed.Messages(cancelEventMethod),
+		testbed.Messages(cancelOneMethod),
+		testbed.Messages(cancelSelectedMethod),
+		testbed.Messages(purgeMethod),
+		testbed.Messages(inspectMethod),
+		testbed.Messages(listMethod),
+		testbed.Messages(retryMethod),
+		testbed.Messages(sendMethod),
+		testbed.Messages(testMethod),
 	)
 }
 

@@ -114,8 +114,8 @@ func TestAnExpensiveFilterFallsBehindAloneAndDropsNothing(t *testing.T) {
 func TestAnInvalidEventIsNotFiltered(t *testing.T) {
 	r, b := routerWith(t, `false`)
 	e := b.Emitter("c", "e0")
-	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: e.ChannelIndex, SpecVersion: e.ChannelVersion},
-		event.HashKey{1}, []event.Event{testbed.Event("a"), testbed.Event("b")}, []bool{true, false})
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: e.ChannelIndex, SpecVersion: e.ChannelVersion}, event.HashKey{1}, []event.Event{testbed.Event("a"), testbed.Event("b")}, []bool{true, false}, nil)
+
 	require.NoError(t, err)
 	b.Commit(command.Request{Body: body})
 	runRound(t, r)

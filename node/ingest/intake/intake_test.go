@@ -75,7 +75,7 @@ func TestAnUnusableRecordIsPoisonWithItsRawBytes(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, []bool{false, true}, poison, want)
 
-		encoded, err := event.EncodeRequest(nil, event.RequestHeader{}, event.HashKey{}, checked, poison)
+		encoded, err := event.EncodeRequest(nil, event.RequestHeader{}, event.HashKey{}, checked, poison, nil)
 		require.NoError(t, err)
 		request, err := event.DecodeRequest(encoded)
 		require.NoError(t, err)

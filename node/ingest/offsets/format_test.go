@@ -4,10 +4,11 @@ import (
 	"testing"
 
 	"penstock/internal/testkit/frozen"
+	"penstock/node/internal/testbed"
 )
 
 func TestCallsBetweenNodesKeepTheirFields(t *testing.T) {
 	frozen.JSON(t, "testdata/format/calls.txt",
-		publishMethod.Messages(),
+		testbed.Messages(publishMethod),
 	)
 }

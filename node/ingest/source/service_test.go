@@ -146,7 +146,7 @@ func (r *rig) EncodeRecords(_ context.Context, dst []byte, ch fsm.ChannelInfo, r
 	if err := r.step("encode"); err != nil {
 		return nil, err
 	}
-	return event.EncodeRequest(dst, event.RequestHeader{ChannelIndex: ch.Index, SpecVersion: ch.Version}, event.HashKey{}, records, nil)
+	return event.EncodeRequest(dst, event.RequestHeader{ChannelIndex: ch.Index, SpecVersion: ch.Version}, event.HashKey{}, records, nil, nil)
 }
 
 func (r *rig) Open(_ context.Context, req *pluginv1.OpenSourceRequest) error {

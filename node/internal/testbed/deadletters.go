@@ -27,7 +27,7 @@ func (b *Bed) DeadLetters(owner string, n int) (ids []string) {
 	for i := range events {
 		events[i] = event.Event{ID: "s", Source: "/s", Type: "t", ServerID: true, DataKind: event.DataJSON, Data: []byte("1")}
 	}
-	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: info.Index, SpecVersion: info.Version}, event.HashKey{}, events, make([]bool, n))
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: info.Index, SpecVersion: info.Version}, event.HashKey{}, events, make([]bool, n), nil)
 	require.NoError(b.T, err)
 	b.Commit(command.Request{Body: body})
 	at := b.Applied()

@@ -174,7 +174,7 @@ func TestAReaderDoesNotUseARejectedCopy(t *testing.T) {
 		"the rejected one has the body of another channel": func(of copyFunc) []command.Command {
 			wrong := of(1, 4)
 			other := []event.Event{testbed.Event("w"), testbed.Event("x"), testbed.Event("y"), testbed.Event("z")}
-			wrong.Body, _ = event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: wrong.ChannelIndex + 1}, event.HashKey{1}, other, nil)
+			wrong.Body, _ = event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: wrong.ChannelIndex + 1}, event.HashKey{1}, other, nil, nil)
 			return []command.Command{wrong, of(1, 4)}
 		},
 	} {

@@ -72,7 +72,7 @@ func (h history) request(types ...string) command.Request {
 	}
 	c, _ := h.machine.Channel("c")
 	key, _ := h.machine.HashKey()
-	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: c.Index, SpecVersion: c.Version}, key, events, nil)
+	body, err := event.EncodeRequest(nil, event.RequestHeader{ChannelIndex: c.Index, SpecVersion: c.Version}, key, events, nil, nil)
 	require.NoError(h.t, err)
 	return command.Request{Body: body}
 }
