@@ -17,8 +17,7 @@ import (
 // lookEvery is how often a node checks that its files are still there.
 const lookEvery = time.Second
 
-// A node once kept acknowledging after its files were deleted. Its fsyncs of unlinked files counted towards the
-// majority.
+// An fsync of an unlinked file succeeds, but must not count towards the majority.
 func TestNodeStopsWhenItsFilesAreRemoved(t *testing.T) {
 	replace := func(path string) error {
 		b, err := os.ReadFile(path)

@@ -12,8 +12,8 @@ import (
 	"penstock/internal/vfs/memfs"
 )
 
-// A lack of descriptors is not a disk fault, for any file that the log opens. It used to be fatal, and the node
-// exited with the code for "do not restart on this disk".
+// A lack of descriptors is not a disk fault, for any file that the log opens. Otherwise the node would exit
+// with the code for "do not restart on this disk".
 func TestTooManyOpenFilesDoNotEndTheLog(t *testing.T) {
 	var reject atomic.Int64
 	fsys := errfs.Wrap(memfs.New(), func(op errfs.Op) error {

@@ -45,8 +45,7 @@ func (in *Input) sends(from string, at int64, n int) {
 }
 
 // A live owner keeps its lease when an emitter moves to balance the load. It sends its backlog at the destination's
-// pace until it has applied the move. The checker must not count that as a stale owner's burst. Seed 64843 showed 81
-// attempts in 39 ms.
+// pace until it has applied the move. The checker must not count that as a stale owner's burst.
 func TestALiveOwnerMaySendUntilItAppliesARebalance(t *testing.T) {
 	in := moved(false)
 	in.sends("n1", 60e9, 81)

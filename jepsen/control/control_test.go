@@ -120,7 +120,7 @@ func TestAProcessReportsHowItEnded(t *testing.T) {
 }
 
 // A process may exit just before the signal, for example after a power cut of its volume. That is not a harness error.
-// The harness once took the failed kill for a failed cut, and left the volume dead for the rest of the run.
+// If the failed kill counted as a failed cut, the volume would stay dead for the rest of the run.
 func TestAProcessThatEndsBeforeItsKillIsNotRunning(t *testing.T) {
 	for range 50 {
 		p := NewProcess("p", "", t.TempDir()+"/log", nil, []string{"true"})

@@ -116,7 +116,7 @@ func TestNoFaultsNoWritersNoScenarioAreInvalid(t *testing.T) {
 	}
 }
 
-// Source-offset writers once kept running after the others had stopped, and such a run passed.
+// No check would notice source-offset writers that keep running after the others have stopped.
 func TestStoppedWritersLeaveNoneBehind(t *testing.T) {
 	require.Zero(t, offsetWriters(0))
 	require.Equal(t, 2, offsetWriters(1))
