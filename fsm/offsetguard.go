@@ -17,6 +17,9 @@ import (
 // therefore guarded as if they were 0:0. That also affects producers that really are new, so it ends after newOffsetsGuardedFor.
 //
 // Sources are not guarded, because they resume from the stored offsets whenever they start.
+//
+// A command starts the guard. If it followed from the fork, an upgrade would hold back the producers of a cluster that was
+// restored long ago.
 
 const newOffsetsGuardedFor = 7 * 24 * 60 * 60 * second
 

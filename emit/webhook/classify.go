@@ -100,6 +100,8 @@ func (s *Sink) judge(ctx context.Context, t *target, response expr.Response) sin
 	if result.Class == delivery.ClassNone {
 		result = sink.Result{OK: true, Status: response.Status}
 	}
+
+	// Only a test quotes the body of a success, because it may hold a token.
 	if result.Status != 0 && (!result.OK || s.quoteSuccess) { // A proxy's own rejection has no status.
 		result.Body = t.quote(response)
 	}

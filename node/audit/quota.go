@@ -18,6 +18,7 @@ import (
 // (docs/internals/design/security.md#the-audit-trail).
 //
 // Records younger than the window are protected. Each caller has one account, and a second one for deleting channels.
+// A caller at the quota can thus still clean up.
 // The accounts share the trail by the rule of package fairshare. Usage is read from the replicated trail, so restarts
 // and other nodes do not reset it.
 var (

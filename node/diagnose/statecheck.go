@@ -32,7 +32,7 @@ const (
 // stateHashes are the hashes by which one node's state can be compared.
 type stateHashes struct {
 	Periodic []fsm.PeriodicHash `json:"periodic,omitempty"` // ascending
-	// Present is zero unless the node's index stands still.
+	// Present is zero unless the node's index stands still. A quiet cluster may take weeks to reach the next periodic hash.
 	Present stateHash `json:"present,omitzero"`
 
 	// Differences are those that the node remembers, for a caller that has just started.

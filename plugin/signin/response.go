@@ -78,6 +78,8 @@ func (f fields) number(name string) (float64, bool) {
 }
 
 // life returns how long the token is valid from now on, or 0 if it has expired. The first readable field decides.
+// Some providers mean "forever" by a lifetime of zero. It counts as expired, because that mistake fails loudly, while the
+// opposite one can lose events.
 func (f fields) life(token string, now time.Time) time.Duration {
 	unixNow := float64(now.UnixMilli()) / 1000
 
