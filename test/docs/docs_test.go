@@ -90,11 +90,27 @@ func bash(t *testing.T, script string, within time.Duration) string {
 	return out.String()
 }
 
-// The test runs only the document's commands. They cover three nodes with tokens, a channel, a dead letter and its
-// replay, and metrics. Then nodes join, are removed and are replaced.
+// beyondThePage tries a token's limits, reads the metrics, and adds and removes a node.
+const beyondThePage = `
+penstock channel delete orders --yes --token-file shop.token || echo "rejected, as it should be"
+
+penstock token new prometheus --allow viewer --write prometheus.token --add tokens.yaml
+until curl -sS --fail -o metrics.txt -H "Authorization: Bearer $(cat prometheus.token)" \
+  --cacert tls/ca.pem https://127.0.0.1:7070/metrics; do sleep 1; done
+grep -E '^penstock_(cluster_voters|cluster_is_leader|emit_attempts_total|fsm_accepted_events_total)' metrics.txt
+
+node n4 7100 &&
+  penstock cluster join n4 --voter &&
+  penstock cluster status &&
+  penstock cluster remove n4 --reason "only to see" &&
+  { wait "$(cat n4.pid)" || echo "n4 ended with $?"; }
+`
+
+// The page covers three nodes with tokens, a channel, a dead letter and its replay, and the replacement of a node.
 func TestThreeNodesRunAsPrinted(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "try")
-	script := strings.Join(blocks(read(t, "docs/start/three-nodes.md"), "bash"), "\n")
+	first, rest, _ := strings.Cut(read(t, "docs/start/three-nodes.md"), "\n## Replace a node\n")
+	script := bashOf(first) + beyondThePage + bashOf(rest)
 	require.Contains(t, script, "make build\n")
 	script = strings.Replace(script, "make build\nexport PATH=$PWD/bin:$PATH\n", "", 1)
 	script = movePorts(strings.ReplaceAll(script, "/tmp/penstock-try", dir), launch.Ports(t, pagePorts))

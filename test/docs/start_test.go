@@ -110,19 +110,17 @@ func TestProductionChecklistAndPilotRunAsPrinted(t *testing.T) {
 	repository, err := filepath.Abs(root)
 	require.NoError(t, err)
 	pilot := blocks(read(t, "docs/start/pilot.md"), "bash")
-	require.Len(t, pilot, 13)
+	require.Len(t, pilot, 6)
 	checklist := blocks(read(t, "docs/start/production.md"), "bash")
 	require.Len(t, checklist, 6)
-	copyShared := checklist[3]
 
 	script := strings.Join([]string{
 		fmt.Sprintf("cd %s; export PATH=%[2]s/bin/servers/boto3/bin:$PATH PYTHONPATH=%[2]s/client/python", t.TempDir(), repository),
 		machines, tokenArrives, saved,
 		checklist[0], relocate, strings.Join(checklist[1:], "\n"),
-		pilot[0], copyShared, `responds 200 shop.token`, pilot[1], pilot[2], pilot[3],
-		pilot[4], copyShared, `responds 200 shop-new.token`, pilot[5], pilot[6], pilot[7], copyShared, `responds 401 shop.token`,
+		"copy_shared() {\n" + checklist[3] + "}", read(t, "test/docs/testdata/first-use.sh"), pilot[0],
 		`until [ "$(penstock ledger | grep -cE ' (slack|reminder) +\S+ +2 +2 ')" = 2 ]; do sleep 0.2; done; saved`,
-		pilot[8], pilot[9], pilot[10], `echo "all disks are lost"`, pilot[11], pilot[12],
+		pilot[1], pilot[2], pilot[3], `echo "all disks are lost"`, pilot[4], pilot[5],
 		`for i in 1 2 3; do ssh root@10.0.0.$i systemctl stop penstock; done`,
 	}, "\n")
 	script = strings.NewReplacer(
@@ -139,6 +137,7 @@ func TestProductionChecklistAndPilotRunAsPrinted(t *testing.T) {
 	require.Regexp(t, `packing \{.*'order': 17`, before)
 	require.Regexp(t, `orders +packing +\S+ +2 +1 `, after)
 	require.Regexp(t, `orders +reminder +\S+ +2 +2 `, after)
+	require.Regexp(t, `drill +drill +\S+ +1 +0 `, after)
 	var messages []string
 	for len(posted) > 0 {
 		messages = append(messages, <-posted)
