@@ -18,7 +18,9 @@ var yamlBlock = regexp.MustCompile("(?ms)^```yaml\n(.*?)^```$")
 func TestEveryExampleOfAChannelIsAccepted(t *testing.T) {
 	code, out, errs := cli(t, nil, "", "channel", "example")
 	require.Zero(t, code, errs)
-	texts := []string{out, uncomment(out)}
+	providers, err := os.ReadFile("../../examples/channels/providers.yaml")
+	require.NoError(t, err)
+	texts := []string{out, uncomment(out), string(providers)}
 
 	doc, err := os.ReadFile("../../docs/reference/channels.md")
 	require.NoError(t, err)

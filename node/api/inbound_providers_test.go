@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/url"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -23,7 +22,7 @@ func basicPassword(password string) string {
 	return "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte("hook:"+password))
 }
 
-// recipeExamples has a request for each recipe in the guide. The credential is the first header, and the time is the start
+// recipeExamples has a request for each recipe in providers.yaml. The credential is the first header, and the time is the start
 // of virtual time unless the example has its own.
 var recipeExamples = map[string]signedExample{
 	"shopify": signedExamples["Shopify, the vector of go-shopify"],
@@ -106,16 +105,10 @@ var recipeExamples = map[string]signedExample{
 }
 
 func TestEachRecipeInTheGuideStoresItsProvidersWebhookOnce(t *testing.T) {
-	guide, err := os.ReadFile("../../docs/guides/inbound.md")
+	file, err := os.ReadFile("../../examples/channels/providers.yaml")
 	require.NoError(t, err)
-	_, section, _ := strings.Cut(string(guide), "\n## Providers\n")
-
-	var recipes []spec.Channel
-	for _, block := range regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllStringSubmatch(section, -1) {
-		channels, err := spec.ParseYAML([]byte(block[1]))
-		require.NoError(t, err)
-		recipes = append(recipes, channels...)
-	}
+	recipes, err := spec.ParseYAML(file)
+	require.NoError(t, err)
 	require.Len(t, recipes, len(recipeExamples))
 
 	for _, recipe := range recipes {

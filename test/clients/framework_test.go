@@ -20,7 +20,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// framework has what the example in docs/reference/producers.md leaves out.
+// framework has what the example in docs/guides/frameworks.md leaves out.
 type framework struct {
 	language string // of the example's block
 	mark     string // occurs first in that block
@@ -76,7 +76,7 @@ func TestTheGuidesExamplesForOtherFrameworksGetEveryDelivery(t *testing.T) {
 
 // startExample returns the URL of the example's route. It runs in dir.
 func startExample(t *testing.T, name, dir string) string {
-	guide, err := os.ReadFile("../../docs/reference/producers.md")
+	guide, err := os.ReadFile("../../docs/guides/frameworks.md")
 	require.NoError(t, err)
 	f, port, installed := frameworks[name], launch.Ports(t, 1), filepath.Join(repository(t), "bin/servers", name)
 	require.DirExists(t, installed+"/", "run make all-deps")

@@ -113,12 +113,14 @@ func TestProductionChecklistAndPilotRunAsPrinted(t *testing.T) {
 	require.Len(t, pilot, 6)
 	checklist := blocks(read(t, "docs/start/production.md"), "bash")
 	require.Len(t, checklist, 6)
+	firstUse, err := os.ReadFile("testdata/first-use.sh")
+	require.NoError(t, err)
 
 	script := strings.Join([]string{
 		fmt.Sprintf("cd %s; export PATH=%[2]s/bin/servers/boto3/bin:$PATH PYTHONPATH=%[2]s/client/python", t.TempDir(), repository),
 		machines, tokenArrives, saved,
 		checklist[0], relocate, strings.Join(checklist[1:], "\n"),
-		"copy_shared() {\n" + checklist[3] + "}", read(t, "test/docs/testdata/first-use.sh"), pilot[0],
+		"copy_shared() {\n" + checklist[3] + "}", string(firstUse), pilot[0],
 		`until [ "$(penstock ledger | grep -cE ' (slack|reminder) +\S+ +2 +2 ')" = 2 ]; do sleep 0.2; done; saved`,
 		pilot[1], pilot[2], pilot[3], `echo "all disks are lost"`, pilot[4], pilot[5],
 		`for i in 1 2 3; do ssh root@10.0.0.$i systemctl stop penstock; done`,

@@ -22,7 +22,7 @@ import (
 	"penstock/internal/testkit/systems"
 )
 
-// The tests in this file run the recipes of docs/guides/apis.md, with only their hosts replaced.
+// The tests in this file run the recipes of docs/guides/apis.md and examples/channels/apis, with only their hosts replaced.
 
 // recipeNode is one node with the secrets of the recipes, and a stand-in for all of their services.
 type recipeNode struct {
@@ -56,9 +56,20 @@ func startRecipeNode(t *testing.T, more string) recipeNode {
 	return k
 }
 
-// recipe returns the page's channel of this name.
+// recipe returns the channel of this name, from its example file or else from the page.
 func recipe(t *testing.T, channel string) string {
-	return printedIn(t, "apis.md", "  - name: "+channel+"\n    semantics")
+	mark := "  - name: " + channel + "\n    semantics"
+	files, err := filepath.Glob("../../examples/channels/apis/*.yaml")
+	require.NoError(t, err)
+
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		require.NoError(t, err)
+		if strings.Contains(string(text), mark) {
+			return string(text)
+		}
+	}
+	return printedIn(t, "apis.md", mark)
 }
 
 var recipeHost = regexp.MustCompile(`https?://[a-z0-9.:-]+`)

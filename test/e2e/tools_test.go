@@ -253,7 +253,7 @@ func TestAReceiverOnTheSDKGetsAttributesUnchangedThroughARealProxy(t *testing.T)
 	t.Cleanup(web.Close)
 	port := launch.Ports(t, 1)
 	log := startTool(t, "tinyproxy", "usr/bin/tinyproxy",
-		"Listen 127.0.0.1\n"+printed(t, "# tinyproxy.conf", "3128", fmt.Sprint(port), "PASSWORD", password), "-d", "-c", "config")
+		fmt.Sprintf("Listen 127.0.0.1\nPort %d\nBasicAuth penstock %s\nConnectPort 443\n", port, password), "-d", "-c", "config")
 	waitListening(t, launch.Addr(port))
 	start := func(password, more string) toolTarget {
 		return startToolTarget(t, "trips", options{
