@@ -13,13 +13,14 @@ import (
 	"penstock/internal/testkit/testbucket"
 )
 
-// One cluster runs the three pages on backups. The emitter "archive" is paused from the start, so only the restored
+// One cluster runs the pages on backup and recovery. The emitter "archive" is paused from the start, so only the restored
 // cluster can have written its files.
 func TestBackupPagesRunAsPrinted(t *testing.T) {
 	systems.Only(t)
 	page := read(t, "docs/operate/backup.md")
-	bucket := blocks(page, "bash")
-	files := blocks(sectionOf(t, "docs/reference/backups.md", "## Backup files"), "bash")
+	bucketSections, _, _ := strings.Cut(page, "\n## Backup files\n")
+	bucket := blocks(bucketSections, "bash")
+	files := blocks(sectionOf(t, "docs/operate/backup.md", "## Backup files"), "bash")
 	restore := blocks(sectionOf(t, "docs/operate/recover.md", "## Restore to a point in time"), "bash")
 	require.Len(t, bucket, 2)
 	require.Len(t, files, 4)

@@ -45,13 +45,14 @@ func runInTrialDirectory(t *testing.T, commands ...string) string {
 func TestWarmCopyRunsAsPrinted(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
-	add := sectionOf(t, "docs/reference/backups.md", "### Add the copy")
-	recovery := sectionOf(t, "docs/reference/backups.md", "### Fail over to the copy")
+	add := sectionOf(t, "docs/operate/warm-copy.md", "## Add the copy")
+	recovery := sectionOf(t, "docs/operate/warm-copy.md", "## Fail over to the copy")
 
 	out := runInTrialDirectory(t, threeNodes(t), missing, load,
 		bashOf(add),
 		`touch stop; wait $(cat load.pid); cat acked.* > before`,
 		`PENSTOCK_ADDR=127.0.0.1:7100 missing before "on the copy"`, // a read waits until the node has caught up
+		`pids=$(cat n1.pid n2.pid n3.pid); kill -9 $pids; wait $pids || true; rm -r n1 n2 n3`, // the region is lost
 		bashOf(recovery),
 		`missing before "after the recovery"`,
 		`penstock emitter resume orders/archive`,

@@ -171,7 +171,7 @@ func TestTheStepsAfterLostEntriesDeliverTheEventsThatArriveMeanwhile(t *testing.
 	put(client.PutOptions{}, webhookEmitter("hook", hook.url(), `"start":"latest"`))
 
 	// The replay exits with 1, because the lost events are gone.
-	if mentions(numberedSteps(t, "../../docs/reference/backups.md", "### Restart an emitter after lost entries"), "[replay]") {
+	if mentions(numberedSteps(t, "../../docs/operate/recover.md", "### Restart an emitter after lost entries"), "[replay]") {
 		g.run(1, "", "replay", "orders/hook", "--since", "1h", "--yes", "--wait")
 	}
 	waitDelivered(t, g.client(), "orders")
