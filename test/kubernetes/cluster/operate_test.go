@@ -46,7 +46,7 @@ END
 		echo '{}' | penstock send poisoned --event-type invalid --token-file shop.token
 		until [ "$(penstock dlq export | wc -l)" = 3 ]; do sleep 1; done`)
 
-	follow(t, "Dead letters")
+	shell(t, "forward 0 1 2; penstock dlq export --file dead-letters.ndjson")
 	require.Equal(t, "3", shell(t, "wc -l < dead-letters.ndjson"))
 }
 

@@ -74,7 +74,7 @@ var headingOrBlock = regexp.MustCompile("(?ms)^#+ ([^\n]+)$|^```\\w*\n(.*?)^```$
 
 func readPage(t *testing.T) {
 	var page []byte
-	for _, name := range []string{"kubernetes.md", "kubernetes-drill.md", "kubernetes-operate.md"} {
+	for _, name := range []string{"kubernetes.md", "kubernetes-drill.md"} {
 		text, err := os.ReadFile("../../../docs/operate/" + name)
 		require.NoError(t, err)
 		page = append(page, text...)
