@@ -19,12 +19,12 @@ func TestOperateOverHTTPRunsAsPrinted(t *testing.T) {
 		node n4 7100
 		cat > billing.py` + billing
 
-	// The README's request is a repeat by then, which succeeds too.
-	addFromREADME := strings.Replace(blocks(read(t, "README.md"), "bash")[1], "n1.example.com", "127.0.0.1", 1)
+	// Adding a node that is already a voter succeeds too.
+	addAgain := bashOf(sectionOf(t, "docs/operate/http.md", "## Add a node"))
 
 	out := runInTrialDirectory(t, threeNodes(t), setup,
 		bashOf(read(t, "docs/operate/http.md")),
-		`echo "README: $(`+addFromREADME+`)"`,
+		`echo "again: $(`+addAgain+`)"`,
 		`while api_retry "/v1/jobs/$job" && [ "$(jq -r .state out.json)" = running ]; do sleep 1; done`,
 		`wait $(cat n3.pid) || echo "n3 ended with $?"`,
 		`echo "billing got $(wc -l < billing.log)"`,
@@ -41,7 +41,7 @@ func TestOperateOverHTTPRunsAsPrinted(t *testing.T) {
 		`{"id":"n4","reachable":true,"sole_history_until":null}`,
 		`"dry_run":true,"complete":true,"total":3,"selected":3,`,
 		`"actor":"ada","action":"cluster.promote","ids":["n4"],"result":"success"`,
-		`README: {"id":"n4","status":"ok"}`,
+		`again: {"id":"n4","status":"ok"}`,
 		"n3 ended with 15",
 		"billing got 6",
 	} {
@@ -57,14 +57,17 @@ func TestOperateOverHTTPRunsAsPrinted(t *testing.T) {
 	}
 }
 
-func TestREADMEReplaysADeadLetterOfTheDemo(t *testing.T) {
+func TestOperateOverHTTPReplaysADeadLetterOfTheDemo(t *testing.T) {
 	t.Parallel()
-	page := read(t, "README.md")
-	require.Contains(t, page, "`bin/penstock dev --demo`")
+	const path, demo = "docs/operate/http.md", "URL=http://127.0.0.1:7070 CA=none TOKEN="
+	page := read(t, path)
+	require.Contains(t, page, demo)
+	_, helpers, _ := strings.Cut(blocks(page, "bash")[0], "\n")
 
 	out := besideDev(t, "penstock dev --demo &",
 		`until [[ $(penstock dlq list 2>&1) = *orders* ]]; do sleep 0.1; done`,
-		blocks(page, "bash")[0])
+		"curl -X POST http://127.0.0.1:7074/fix",
+		demo, helpers, bashOf(sectionOf(t, path, "## Replay one")))
 
 	require.Contains(t, out, `"status":"delivered"`)
 }
