@@ -51,7 +51,7 @@ func TestWarmCopyRunsAsPrinted(t *testing.T) {
 	out := runInTrialDirectory(t, threeNodes(t), missing, load,
 		bashOf(add),
 		`touch stop; wait $(cat load.pid); cat acked.* > before`,
-		`PENSTOCK_ADDR=127.0.0.1:7100 missing before "on the copy"`, // a read waits until the node has caught up
+		`PENSTOCK_ADDR=127.0.0.1:7100 missing before "on the copy"`,                           // a read waits until the node has caught up
 		`pids=$(cat n1.pid n2.pid n3.pid); kill -9 $pids; wait $pids || true; rm -r n1 n2 n3`, // the region is lost
 		bashOf(recovery),
 		`missing before "after the recovery"`,
