@@ -81,7 +81,7 @@ func (t *leaderTerm) serveReads() {
 //
 //   - In this term only this node commits, and Raft moves the commit index before any client sees the entry.
 //     The index may count this node's copy before its fsync. That can only make it higher
-//     (docs/internals/decisions/leader-fsync.md).
+//     (docs/internals/design/replication.md#sending-before-the-fsync).
 //   - Entries of earlier terms lie before the barrier that made this term ready (Raft thesis, 6.4).
 //   - No later term had begun. A majority was still in this term after the reads arrived, and a later leader
 //     needs a vote from it. Majorities also overlap across membership changes, because Raft makes one at a time.

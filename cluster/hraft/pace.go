@@ -26,7 +26,7 @@ const (
 )
 
 // Pacer limits a leader's traffic to joining nodes to protect ingest latency
-// (docs/internals/decisions/join-rate.md). Joining nodes do not vote, so no commit waits
+// (docs/internals/decisions.md#a-fixed-join-rate). Joining nodes do not vote, so no commit waits
 // for them. The rate halves while commits take 25 % longer than usual, and grows by a step otherwise. It doubles while
 // there are no commits. Pacer is safe for concurrent use.
 //

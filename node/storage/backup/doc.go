@@ -1,5 +1,5 @@
 // Package backup takes, verifies and loads backups (docs/internals/design/backup.md#backup-and-restore,
-// docs/reference/backups.md#backup-files).
+// docs/operate/backup.md#backup-files).
 //
 // A backup holds the replicated state at one index, and this node's log from the horizon up to that index. It
 // includes everything that was acknowledged before it began. It holds no members, votes, credentials or settings.

@@ -1,5 +1,5 @@
 // Package encryption encrypts and decrypts backups in the format of age (https://age-encryption.org/v1), so the
-// program age can read them too (docs/reference/backups.md#encryption).
+// program age can read them too (docs/operate/backup.md#encrypt-backups).
 //
 // Nodes hold only Recipients, which are public keys. Identities, the private keys, are needed only to read a backup.
 // No error of this package contains a key, because a private one may have been put in the place of a public one.
