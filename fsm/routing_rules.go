@@ -94,6 +94,8 @@ func (s *state) applyVerdicts(c command.Verdicts) command.PlainResult {
 	return res
 }
 
+// validVerdicts reports whether v begins at the first undecided event, ends in a closed batch, and covers only events
+// with the same filter.
 func (e *emitter) validVerdicts(v command.VerdictRange) bool {
 	inRange := func(seqs []uint64) bool {
 		return len(seqs) == 0 || (seqs[0] >= v.First && seqs[len(seqs)-1] <= v.Last)

@@ -48,6 +48,9 @@ func (l *Log) put(logs []*raft.Log, write func(*segment, []*raft.Log) error) err
 		return err
 	}
 
+	// Only Reset may skip indexes, even in an empty log. After a gap, a leader would have no term for the entry before it,
+	// and would send the next follower the same snapshot forever.
+	//
 	// Only the holder of the writer's turn (see begin) changes last, so it can be read without mu.
 	for i, e := range logs {
 		if want := l.mu.last + 1 + uint64(i); e.Index != want {
