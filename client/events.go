@@ -118,7 +118,7 @@ type follower struct {
 	options TailOptions
 
 	// brokenPage is the announced end of a page that broke off. The position of its last event has no tag, so a node can't tell
-	// from that whether the log has gone back since.
+	// from that whether the log has gone back since. It is checked before each request until the reader has moved on.
 	brokenPage apitype.Position
 	// wentBack is set from a rewind until the next page.
 	wentBack bool
@@ -144,6 +144,9 @@ func (r *follower) page(ctx context.Context, fn func(TailEvent) error) (TailEnd,
 
 	r.wentBack = r.wentBack && err != nil && end.Events == 0
 	r.options.From = end.Next
+	if end.Events > 0 || end.Next.HasTag() {
+		r.brokenPage = apitype.Position{}
+	}
 	if err != nil && end.Events > 0 && end.announced.HasTag() {
 		r.brokenPage = end.announced
 	}
@@ -163,7 +166,6 @@ func (r *follower) checkBrokenPage(ctx context.Context) error {
 		return err
 	}
 
-	r.brokenPage = apitype.Position{}
 	if first, ok := rewoundTo(err); ok && first.Compare(r.options.From) < 0 {
 		r.goBack(first)
 	}
@@ -172,6 +174,7 @@ func (r *follower) checkBrokenPage(ctx context.Context) error {
 
 func (r *follower) goBack(first apitype.Position) {
 	r.options.From = first
+	r.brokenPage = apitype.Position{}
 	r.wentBack = true
 	r.options.OnRewind(first)
 }
