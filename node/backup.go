@@ -115,7 +115,15 @@ func (n *Node) flushBackup(ctx context.Context, uploader *chain.Uploader, wasLea
 	if !wasLeader && n.anotherLeaderStays() {
 		return nil
 	}
-	return uploader.Flush(ctx)
+	if err := uploader.Flush(ctx); err != nil {
+		return err
+	}
+
+	// After a crash, a node applies its latest entries again only once a leader has confirmed them.
+	if s := n.cluster.Status(); !s.Ready && n.cluster.Leader() == "" {
+		return uploader.CheckUnapplied(s.LastIndex)
+	}
+	return nil
 }
 
 // anotherLeaderStays reports whether another node leads, and is not stopping.
