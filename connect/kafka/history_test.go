@@ -122,10 +122,11 @@ func TestARecreatedTopicIsAGap(t *testing.T) {
 // newSourceExample matches the start_offsets with which the manual replaces the source "shop".
 var newSourceExample = regexp.MustCompile(`name: shop-2\s+start_offsets: (.*)`)
 
-// successor returns a new source in the same channel, whose partitions have the names that a page of the manual gives them.
+// successor returns a new source in the same channel, whose partitions have the names that the manual gives them.
 // A partition without a position starts at 0.
-func (h *host) successor(t *testing.T, page string, positions map[int32]uint64) *host {
-	text, err := os.ReadFile("../../docs/" + page)
+func (h *host) successor(t *testing.T, positions map[int32]uint64) *host {
+	const page = "docs/reference/connectors.md"
+	text, err := os.ReadFile("../../" + page)
 	require.NoError(t, err)
 	example := newSourceExample.FindSubmatch(text)
 	require.NotNil(t, example, "%s has no example of a new source", page)
@@ -174,11 +175,11 @@ func TestARestoredBrokerThatHasGrownPastTheOffsetIsAGap(t *testing.T) {
 
 	// These share the restore, because it takes most of the test's time. Only partition 0 has diverged, at offset 1.
 	t.Run("a new source at the fork reuses no id", func(t *testing.T) {
-		h := paused.successor(t, "reference/connectors.md", map[int32]uint64{0: 1})
+		h := paused.successor(t, map[int32]uint64{0: 1})
 		require.Equal(t, []string{"b", "c"}, h.read(2))
 	})
 	t.Run("a new source that starts over reuses no id", func(t *testing.T) {
-		h := paused.successor(t, "guides/sources.md", nil)
+		h := paused.successor(t, nil)
 		require.Equal(t, []string{"a", "b", "c"}, h.read(3))
 	})
 

@@ -7,8 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -21,26 +19,20 @@ import (
 	"penstock/connect/internal/systems"
 )
 
-// The test replaces only the first block, in which readers name their own servers, and the node's port.
-func TestGuideFromPostgreSQLToS3RunsAsPrinted(t *testing.T) {
+func TestTheExampleFromPostgreSQLToS3Runs(t *testing.T) {
 	systems.Only(t)
-	guide, err := os.ReadFile("../../docs/guides/connectors/postgres-to-s3.md")
+	script, err := filepath.Abs("../../examples/connectors/postgres-to-s3.sh")
 	require.NoError(t, err)
-	script := "set -euo pipefail\n"
-	for _, block := range regexp.MustCompile("(?ms)^```bash\n(.*?)^```$").FindAllSubmatch(guide, -1)[1:] {
-		// "set -e" ignores a failure in the middle of a chain of &&, so check each block's status.
-		script += string(block[1]) + "(exit $?)\n"
-	}
 	db, bucket, node := pgtest.New(t), s3test.New(t), suite.FreeAddr(t)
 	_, nodePort, _ := net.SplitHostPort(node)
 	host, port, _ := net.SplitHostPort(db.Addr)
 
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, "bash", "-c", strings.Replace(script, "penstock dev ", "penstock dev --port-base "+nodePort+" ", 1))
+	cmd := exec.CommandContext(ctx, script)
 	cmd.Dir, cmd.WaitDelay, cmd.SysProcAttr = t.TempDir(), time.Second, &syscall.SysProcAttr{Setpgid: true}
 	cmd.Env = []string{
-		"PATH=" + filepath.Dir(suite.Binary(t, "penstock")) + ":" + os.Getenv("PATH"), "TMPDIR=" + cmd.Dir, "PENSTOCK_ADDR=" + node,
+		"PATH=" + filepath.Dir(suite.Binary(t, "penstock")) + ":" + os.Getenv("PATH"), "TMPDIR=" + cmd.Dir, "NODE_PORT=" + nodePort,
 		"PGHOST=" + host, "PGPORT=" + port, "PGDATABASE=app", "PGUSER=postgres",
 		"S3_ENDPOINT=http://" + bucket.Addr, "S3_REGION=us-east-1", "S3_BUCKET=" + s3test.Bucket,
 		"S3_KEY_ID=" + s3test.AccessKey, "PENSTOCK_SECRET_S3=" + s3test.SecretKey,

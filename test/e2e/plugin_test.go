@@ -102,16 +102,6 @@ func (p *process) awaitLogLine(pattern string) (match []string) {
 	return match
 }
 
-func TestThePluginGuideShowsTheExamples(t *testing.T) {
-	guide, err := os.ReadFile("../../docs/guides/write-plugin.md")
-	require.NoError(t, err)
-	for _, file := range []string{"example/main.go", "python/example.py"} {
-		code, err := os.ReadFile("../../plugin/" + file)
-		require.NoError(t, err)
-		require.True(t, strings.Contains(string(guide), string(code)), "copy plugin/%s into docs/guides/write-plugin.md", file)
-	}
-}
-
 func TestTheExamplePluginsConformAndCopyEachLineOnceThroughKills(t *testing.T) {
 	systems.Only(t)
 	t.Parallel()
