@@ -38,6 +38,7 @@ type described struct {
 
 type operation struct {
 	ID, Tag, Summary  string
+	Description       string            // what neither the summary nor the schemas say
 	Statuses          []int             // besides those that follow from the route
 	Headers           []string          // of a success
 	Parameters        map[string]object // these replace the shared ones
@@ -155,11 +156,15 @@ func (d described) operation(t *testing.T, types *schemas, r route) object {
 	}
 	security := []object{}
 	out := object{"operationId": op.ID, "tags": []string{op.Tag}, "summary": op.Summary, "responses": responses}
+	description := op.Description
 	if !r.need.Public() {
-		out["description"] = "Needs " + r.need.String() + "."
+		description = strings.TrimSpace("Needs " + r.need.String() + ". " + description)
 		for _, scheme := range append([]string{"token"}, op.Security...) {
 			security = append(security, object{scheme: []string{}})
 		}
+	}
+	if description != "" {
+		out["description"] = description
 	}
 	if parameters := d.parameters(t, r, op); parameters != nil {
 		out["parameters"] = parameters

@@ -5,7 +5,7 @@ info:
   version: "1"
   description: >-
     Penstock takes events, stores them on a majority of its nodes, and delivers them. docs/reference/api.md explains the
-    routes. A newer node may add fields to a response, and values to an enum. Generate your client from the document of
+    conventions. A newer node may add fields to a response, and values to an enum. Generate your client from the document of
     your newest node.
 
 securitySchemes:
@@ -195,6 +195,9 @@ operations:
     id: getEvent
     tag: events
     summary: Show the event at a position, and its deliveries
+    description: >-
+      Only consumers get the event itself. A deleted or expired event gets a 410. If a delivery is only shown as resolved,
+      raise scan.
     statuses: [410]
     parameters:
       query scan: {description: How long to search the log for outcomes. The default is 200ms., pattern: *duration}
@@ -202,6 +205,9 @@ operations:
     id: searchEvents
     tag: events
     summary: Find a channel's events, the newest first
+    description: >-
+      Searches are case-sensitive, and word and field take up to 256 bytes. since and until refer to the time of acceptance.
+      For key_from, join the values of key with a slash. A search by delivery includes resolved events that might match.
     statuses: [410]
     parameters:
       query word: {description: "A whole word in the data, or the event's id, key or subject.", example: "4711"}
@@ -218,6 +224,7 @@ operations:
     id: explainEvent
     tag: events
     summary: Show where the events with an id are
+    description: The lookup stops after half a second or 20 events, and marks the response as incomplete.
     parameters:
       path id: {description: "An event's id, or a webhook-id.", minLength: 1, example: order-17}
       query source: {description: Only the event of this source.}
@@ -227,6 +234,9 @@ operations:
     id: lookUp
     tag: events
     summary: Find many events or dead letters by their ids
+    description: >-
+      A request takes up to 1,000 event_ids and 1,000 dead_letter_ids. If the response would have more than 64,000
+      deliveries, you get a 400, and need to name an emitter or ask for fewer ids.
     statuses: [404]
     request:
       application/json:
@@ -249,14 +259,26 @@ operations:
       application/json:
         example: {semantics: at-least-once, order: none, emitters: [{name: billing, kind: webhook, webhook: {url: "https://billing.example/hook"}}]}
   DELETE /v1/channels/{channel}: {id: deleteChannel, tag: channels, summary: Delete a channel, statuses: [409, 412]}
-  POST /v1/channels/{channel}/check: {id: checkConnectors, tag: channels, summary: Try the plugins of a spec, statuses: [409], request: *spec}
+  POST /v1/channels/{channel}/check:
+    id: checkConnectors
+    tag: channels
+    summary: Try the plugins of a spec
+    description: Without a spec, it tests the stored one.
+    statuses: [409]
+    request: *spec
   GET /v1/channels/{channel}/restore: {id: getRestore, tag: channels, summary: Get the progress of a channel's restore}
-  POST /v1/channels/{channel}/restore: {id: beginRestore, tag: channels, summary: Reserve the name of a deleted channel or begin its restore, statuses: [409]}
+  POST /v1/channels/{channel}/restore:
+    id: beginRestore
+    tag: channels
+    summary: Reserve the name of a deleted channel or begin its restore
+    description: The restore routes use the log's internal format, so run penstock channel restore instead.
+    statuses: [409]
   POST /v1/channels/{channel}/restore/events: {id: restoreEvents, tag: channels, summary: Add the next events of a restore, statuses: [409, 507]}
   POST /v1/channels/compare:
     id: compareChannels
     tag: channels
     summary: Find the specs that would change nothing
+    description: A request takes up to 16 MiB of specs.
     request:
       application/json:
         example: {channels: [{name: orders, semantics: at-least-once, order: none}]}
@@ -264,6 +286,7 @@ operations:
     id: previewTransforms
     tag: channels
     summary: Show what emitters would send
+    description: Data is truncated at 32 KiB, and the response is marked incomplete after one second or 512 KiB.
     statuses: [410]
     request:
       application/json:
@@ -279,7 +302,12 @@ operations:
     summary: Show one source offset
     parameters:
       path source: {description: The source that the producer has named., minLength: 1, maxLength: 256, example: erp}
-  POST /v1/channels/{channel}/offsets/release: {id: releaseOffsets, tag: sources, summary: Let held-back offsets move again, statuses: [409]}
+  POST /v1/channels/{channel}/offsets/release:
+    id: releaseOffsets
+    tag: sources
+    summary: Let held-back offsets move again
+    description: Without partition, it releases all offsets of the source. You get a 409 if none is held back.
+    statuses: [409]
   POST /v1/offsets/publish: {id: publishOffsets, tag: sources, summary: Bring the offsets table up to date, statuses: [409]}
   POST /v1/sources/{channel}/{source}/pause: {id: pauseSource, tag: sources, summary: Stop reading from a source, statuses: [409]}
   POST /v1/sources/{channel}/{source}/resume: {id: resumeSource, tag: sources, summary: End the pause of a source, statuses: [409]}
@@ -288,8 +316,20 @@ operations:
 
   GET /v1/emitters: {id: listEmitters, tag: emitters, summary: List the emitters with their states, statuses: [404]}
   GET /v1/emitters/{channel}/{emitter}: {id: getEmitter, tag: emitters, summary: Show an emitter with its findings}
-  POST /v1/emitters/{channel}/{emitter}/retry: {id: retryEmitter, tag: emitters, summary: Try the destination and the parked keys now, statuses: [409]}
-  POST /v1/emitters/{channel}/{emitter}/test: {id: testEmitter, tag: emitters, summary: Send a marked request to the destination, statuses: [409]}
+  POST /v1/emitters/{channel}/{emitter}/retry:
+    id: retryEmitter
+    tag: emitters
+    summary: Try the destination and the parked keys now
+    description: It doesn't wait for the result. A paused emitter gets a 409.
+    statuses: [409]
+  POST /v1/emitters/{channel}/{emitter}/test:
+    id: testEmitter
+    tag: emitters
+    summary: Send a marked request to the destination
+    description: >-
+      A webhook gets a penstock.test event, and other destinations are checked without writing to them. A failed test gets a
+      200 in which ok is false. Sending a sample also requires the producer role.
+    statuses: [409]
   POST /v1/emitters/{channel}/{emitter}/move:
     id: moveQueue
     tag: emitters
@@ -300,6 +340,9 @@ operations:
     id: purgeEmitter
     tag: emitters
     summary: Discard the pending events of an emitter
+    description: >-
+      A purge with a selection gets a 409 unless the emitter is paused, and a 503 until its last attempts have ended. It
+      also gets a 409 if the pause keeps the emitter from evaluating its filter.
     statuses: [409]
     request: {application/json: {example: {type: order.test, dry_run: true, reason: test orders}}}
   POST /v1/emitters/{channel}/{emitter}/pause: {id: pauseEmitter, tag: emitters, summary: Stop all attempts of an emitter, statuses: [409]}
@@ -309,12 +352,22 @@ operations:
     id: listDeadLetters
     tag: dlq
     summary: List the selected dead letters
+    description: >-
+      A parked batch is one item, and matches since and until by its first failure. A page with events may end before its
+      limit, so follow next.
     statuses: [404]
     parameters:
       query after: {description: The field next of the page before., pattern: '^[0-9]{1,18}\.[0-9]{1,18}\.[0-9]{1,18}$'}
       query events: {description: "Add the id, the source and the type of each event.", type: boolean}
   GET /v1/dlq/groups: {id: groupDeadLetters, tag: dlq, summary: Count the selected dead letters by cause, statuses: [404]}
-  GET /v1/dlq/export: {id: exportDeadLetters, tag: dlq, summary: "Download the records of dead letters, one on each line", statuses: [404]}
+  GET /v1/dlq/export:
+    id: exportDeadLetters
+    tag: dlq
+    summary: "Download the records of dead letters, one on each line"
+    description: >-
+      You must read each part within 30 seconds. If an emitter's owner is down or lacks records, you get a 503 that names
+      the node, and can retry after a minute.
+    statuses: [404]
   GET /v1/dlq/{id}:
     id: getDeadLetter
     tag: dlq
@@ -325,6 +378,10 @@ operations:
     id: replayDeadLetters
     tag: dlq
     summary: Send up to 50 dead letters again, and wait for the results
+    description: >-
+      The results are in the order of the request. The status is forbidden if the emitter is paused, the channel is
+      at-most-once, the event is still invalid and force is not set, or the filter excludes it. An id is not_found unless it
+      is open or among the last 32,768 resolved ones. A timeout can be at most 20s.
     statuses: [409]
     request: {application/json: {example: {ids: [*letter], reason: the destination is fixed}}}
   POST /v1/dlq/discard:
@@ -337,6 +394,9 @@ operations:
     id: discardSelected
     tag: dlq
     summary: Give up on the selected dead letters of an emitter
+    description: >-
+      A request discards up to 20,000 dead letters, newest first. With a state, you get a 409 if only a part of a parked
+      batch is selected.
     statuses: [404, 409]
     request: {application/json: {example: {channel: orders, emitter: billing, type: order.test, reason: test orders}}}
 
@@ -344,12 +404,18 @@ operations:
     id: cancelEvent
     tag: delayed
     summary: Cancel a delayed event by the id that its producer gave it
+    description: >-
+      It cancels the event at every emitter that has a delay, and gets a 409 if there is none. After a 503, some events may
+      already be cancelled, so repeat the request until it succeeds.
     statuses: [409]
     request: {application/json: {example: {source: /shop, id: reminder-1042}}}
   GET /v1/channels/{channel}/delayed:
     id: listDelayed
     tag: delayed
     summary: List the events that are not due, the next one first
+    description: >-
+      Pages can be empty, so continue until there is no next. The node reads ahead, so later pages can lack events that were
+      accepted meanwhile, or show due times from before a change to the emitter. A paused emitter gets a 409.
     statuses: [409]
     parameters:
       query after: {description: The field next of the previous page., pattern: '^[0-9]{1,19}(\.[0-9]{1,19}){2,4}$'}
@@ -360,6 +426,7 @@ operations:
     id: sendDelayed
     tag: delayed
     summary: Send a delayed event now
+    description: The result has the same statuses as a replay.
     parameters: &delayed
       path id: {description: The id of a delayed event., pattern: "^delayed-[0-9]+-[0-9]+-[0-9]+$", example: delayed-7-8-1042}
   POST /v1/delayed/{id}/cancel:
@@ -402,18 +469,32 @@ operations:
   DELETE /v1/cluster/members/{id}: {id: removeMember, tag: cluster, summary: Remove a member, statuses: [409]}
   POST /v1/cluster/members/{id}/demote: {id: demoteMember, tag: cluster, summary: Take a member's vote away, statuses: [409]}
   POST /v1/cluster/members/{id}/replace: {id: replaceMember, tag: cluster, summary: Give a member that has lost its disk its vote back, statuses: [409]}
-  POST /v1/cluster/transfer: {id: transferLeadership, tag: cluster, summary: Make another node the leader, statuses: [404, 409]}
+  POST /v1/cluster/transfer:
+    id: transferLeadership
+    tag: cluster
+    summary: Make another node the leader
+    description: >-
+      Every refusal gets a 409. After an unknown outcome, don't repeat a request without to, because the leadership would
+      move again.
+    statuses: [404, 409]
   POST /v1/cluster/snapshot: {id: takeSnapshot, tag: cluster, summary: Write a snapshot on this node, statuses: [409]}
   POST /v1/cluster/backup:
     id: takeBackup
     tag: cluster
     summary: Download a backup
+    description: The backup is encrypted if the node has keys.
     response: {application/octet-stream: {schema: {type: string, format: binary}}}
-  POST /v1/cluster/backup/start: {id: startBackup, tag: cluster, summary: Start a full backup to the bucket, statuses: [409]}
+  POST /v1/cluster/backup/start:
+    id: startBackup
+    tag: cluster
+    summary: Start a full backup to the bucket
+    description: It doesn't wait for the backup, and gets a 409 unless backup.s3 is set.
+    statuses: [409]
   POST /v1/cluster/confirm-time:
     id: confirmTime
     tag: cluster
     summary: Confirm that the clocks are right after a jump of more than seven days
+    description: You get a 409 unless a majority of the clocks agree.
     statuses: [409]
   POST /v1/cluster/resume:
     id: resumeCluster
@@ -423,6 +504,7 @@ operations:
     id: limitDedup
     tag: cluster
     summary: Limit the memory for the ids of all channels
+    description: You get a 409 if the channels whose dedup.on_full is reject already need more.
     statuses: [409]
     request: {application/json: {example: {bound: 2GiB}}}
 
@@ -430,6 +512,9 @@ operations:
     id: getStatus
     tag: status
     summary: Say what is wrong with the cluster
+    description: >-
+      It works without a leader, and waits up to a second for the other nodes. Match findings by kind, because their wording
+      may change.
     parameters:
       query top: {description: "The most channels, emitters and sources. The default is 10.", type: integer, minimum: 0, maximum: 1000}
       query channel: {description: "Only these channels: a name, or a pattern such as growth.*.", pattern: '^[a-z0-9._-]{1,63}[*]?$|^[*]$', example: orders}
@@ -454,8 +539,17 @@ operations:
       query result: {description: The outcome.}
   GET /v1/tokens: {id: listTokens, tag: status, summary: List the tokens with their expiry and last use}
   GET /v1/whoami: {id: whoAmI, tag: status, summary: Show the caller's name and roles}
-  GET /healthz: {id: getLiveness, tag: status, summary: Check that the process is alive}
-  GET /readyz: {id: getReadiness, tag: status, summary: Check that the node can serve}
+  GET /healthz:
+    id: getLiveness
+    tag: status
+    summary: Check that the process is alive
+    description: It succeeds while the node starts, and fails if a filter is stuck.
+  GET /readyz:
+    id: getReadiness
+    tag: status
+    summary: Check that the node can serve
+    description: >-
+      With the header Penstock-Await set to history, a starting node also waits for history that only one member has.
   GET /metrics: {id: getMetrics, tag: status, summary: Read the metrics for Prometheus}
   GET /openapi.yaml: {id: getOpenAPI, tag: status, summary: Download this document}
 
