@@ -59,20 +59,7 @@ func (c *channel) barriersFor(want *spec.Channel) map[string][]barrier {
 		return nil
 	}
 
-	// A successor waits for the emitters that begin to drain, and for whatever those are waiting for.
-	var predecessors []barrier
-	for _, w := range want.Emitters {
-		e := c.emitterNamed(w.Name)
-		if e == nil || !w.Draining || e.spec.Draining {
-			continue
-		}
-		if e.pending() > 0 {
-			predecessors = append(predecessors, barrier{after: c.seq, awaited: e.index})
-			continue
-		}
-		predecessors = append(predecessors, e.openBarriers()...)
-	}
-
+	predecessors := c.awaitedBySuccessors(want)
 	all := map[string][]barrier{}
 	for _, w := range want.Emitters {
 		e := c.emitterNamed(w.Name)
@@ -82,6 +69,40 @@ func (c *channel) barriersFor(want *spec.Channel) map[string][]barrier {
 
 		if succeeds := !w.Draining && (e == nil || e.spec.Draining); succeeds {
 			all[w.Name] = append(all[w.Name], predecessors...)
+		}
+	}
+	return all
+}
+
+// awaitedBySuccessors returns the barriers of an emitter that begins to get events with a change of c to want. It waits for the
+// backlogs of the emitters that stop getting them, and for whatever those are waiting for, because a purge, an expiry or a
+// filter can finish a backlog that is still behind a barrier.
+func (c *channel) awaitedBySuccessors(want *spec.Channel) (all []barrier) {
+	draining := map[uint64]bool{} // has the emitters that stay, by creation index
+	for _, w := range want.Emitters {
+		if e := c.emitterNamed(w.Name); e != nil {
+			draining[e.index] = w.Draining
+		}
+	}
+
+	add := func(b barrier) {
+		if _, stays := draining[b.awaited]; stays && !slices.Contains(all, b) {
+			all = append(all, b)
+		}
+	}
+	for _, e := range c.emitters {
+		drains, stays := draining[e.index]
+		if e.spec.Draining || (stays && !drains) {
+			continue
+		}
+
+		if e.pending() > 0 {
+			add(barrier{after: c.seq, awaited: e.index})
+		}
+		for _, b := range e.openBarriers() {
+			if b.awaited != e.index {
+				add(b)
+			}
 		}
 	}
 	return all

@@ -82,6 +82,34 @@ func TestASuccessorWithoutABacklogPassesItsBarrierOn(t *testing.T) {
 	})
 }
 
+func TestABarrierOutlastsTheEmitterInTheMiddleOfTwoRenames(t *testing.T) {
+	for name, replaceNew := range map[string]func(*keyedHook){
+		"its backlog is purged": func(h *keyedHook) {
+			h.change([]string{"other"}, 5)
+			h.apply(byWho, h.hook("old", drains), h.hook("new", drains), h.hook("newer"))
+			h.operate("emitters/c/new/purge", apitype.ReasonRequest{Reason: "test"})
+		},
+		"it is removed while idle": func(h *keyedHook) {
+			h.apply(byWho, h.hook("old", drains), h.hook("newer"))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withKeyedHook(t, 1, func(t *testing.T, h *keyedHook) {
+				h.respond(func(c change) int { return map[bool]int{true: 503, false: 200}[c.N == 0] })
+				h.apply(byWho, h.hook("old"))
+				h.change(people(1), 0)
+				h.apply(byWho, h.hook("old", drains), h.hook("new"))
+				replaceNew(h)
+				h.change(people(1), 1)
+
+				h.respond(nil)
+				time.Sleep(2 * time.Minute)
+				require.Equal(t, []int{0, 1}, h.got("p0"))
+			})
+		})
+	}
+}
+
 func TestAnEventThatParksBeforeABarrierIsCriticalUntilItIsDealtWith(t *testing.T) {
 	for remedy, act := range map[string]func(*keyedHook){
 		"replay": func(h *keyedHook) { h.replay(selecting(apitype.Selector{Emitter: "old"})) },
