@@ -204,6 +204,28 @@ func (m *Machine) SendsUpTo(ref delivery.EmitterRef) uint64 {
 	return last
 }
 
+// SerialKey stands in for the order key of an event that was accepted under a total order without one, once the channel is
+// ordered by keys. Otherwise the event would be in no lane, so a failure wouldn't park it, and later events would overtake it.
+const SerialKey = 1
+
+// SerialUpTo returns the last of the emitter's events that may need SerialKey, or 0. It doesn't fall below a pending one.
+func (m *Machine) SerialUpTo(ref delivery.EmitterRef) (last uint64) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+
+	e := m.mu.emitter(ref)
+	if e == nil {
+		return 0
+	}
+
+	for _, b := range e.barriers {
+		if b.serial && b.awaited == e.index {
+			last = max(last, b.after)
+		}
+	}
+	return last
+}
+
 // appendBarriers appends | count n | { after n, awaited n, serial b } |.
 func appendBarriers(dst []byte, all []barrier) []byte {
 	dst = wire.AppendUint(dst, uint64(len(all)))

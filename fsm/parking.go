@@ -24,8 +24,11 @@ type parkFrom struct{ keyed, keyless uint64 }
 // Holds reports whether the event seq of batch b stays pending if it can't be sent. orderKey is 0 if it has no key.
 func (p Parking) Holds(b Batch, seq, orderKey uint64) bool {
 	parks, from := p.Keyed, p.from.keyed
-	if orderKey == 0 {
+	switch orderKey {
+	case 0:
 		parks, from = p.Keyless, p.from.keyless
+	case SerialKey:
+		from = max(from, p.from.keyless)
 	}
 
 	// A batch of one event was never sent without it.

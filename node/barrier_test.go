@@ -110,6 +110,40 @@ func TestABarrierOutlastsTheEmitterInTheMiddleOfTwoRenames(t *testing.T) {
 	}
 }
 
+func TestAnEventFromATotalOrderStillParksAfterTheChangeToKeys(t *testing.T) {
+	const failsForZero = `"transform":"data.n == 0 ? data.missing : data","keys":"plain"`
+
+	for name, failure := range map[string]struct {
+		status  int
+		emitter []string
+	}{
+		"rejected":               {http.StatusBadRequest, nil},
+		"its transform is wrong": {http.StatusOK, []string{failsForZero}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withKeyedHook(t, 1, func(t *testing.T, h *keyedHook) {
+				h.apply(`"order":"total"`, h.hook("hook", failure.emitter...))
+				h.operate("emitters/c/hook/pause", apitype.ReasonRequest{})
+				h.change(people(1), 0, 1)
+				h.apply(byWho, h.hook("hook", failure.emitter...))
+				h.change(people(1), 2)
+
+				h.respond(func(c change) int { return map[bool]int{true: failure.status, false: 200}[c.N == 0] })
+				h.operate("emitters/c/hook/resume", apitype.ReasonRequest{})
+				time.Sleep(time.Minute)
+				require.Empty(t, h.got("p0"))
+				require.EqualValues(t, 1, h.ledger("c")[0].Parked)
+
+				h.respond(nil)
+				h.apply(byWho, h.hook("hook"))
+				h.replay(apitype.JobRequest{})
+				time.Sleep(time.Minute)
+				require.Equal(t, []int{0, 1, 2}, h.got("p0"))
+			})
+		})
+	}
+}
+
 func TestAnEventThatParksBeforeABarrierIsCriticalUntilItIsDealtWith(t *testing.T) {
 	for remedy, act := range map[string]func(*keyedHook){
 		"replay": func(h *keyedHook) { h.replay(selecting(apitype.Selector{Emitter: "old"})) },
