@@ -119,6 +119,25 @@ func TestAReplayOfParkedEventsSurvivesRestartsWithoutRepeatingAny(t *testing.T) 
 	})
 }
 
+func TestAJobStillSendsAParkedBatchThatHasLostItsFirstEvent(t *testing.T) {
+	withKeyedHook(t, 1, func(t *testing.T, h *keyedHook) {
+		h.apply(byWho, h.hook("hook", `"batch":{"events":3,"linger":"100ms"}`))
+		h.respond(always(400))
+		h.change(people(9), 1)
+		h.respond(nil)
+
+		h.operate("emitters/c/hook/pause", apitype.ReasonRequest{})
+		job := h.startReplay(apitype.JobRequest{})
+		h.operate("emitters/c/hook/purge", apitype.PurgeRequest{PendingSelector: apitype.PendingSelector{Key: "p6"}, Reason: "erasure"})
+		h.operate("emitters/c/hook/resume", apitype.ReasonRequest{})
+
+		job = h.awaitJob(job)
+		require.Zero(t, h.ledger("c")[0].Parked, "%+v", job)
+		require.Equal(t, [3]uint64{8, 0, 1}, [3]uint64{job.Delivered, job.Failed, job.Skipped})
+		require.Empty(t, h.got("p6"))
+	})
+}
+
 func TestAKeySelectsAParkedBatchByAnyOfItsEvents(t *testing.T) {
 	withKeyedHook(t, 1, func(t *testing.T, h *keyedHook) {
 		h.apply(byWho, h.hook("hook", `"batch":{"events":3,"linger":"100ms"}`))

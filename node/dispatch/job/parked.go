@@ -51,8 +51,9 @@ func (r *letterReader) readParked(ctx context.Context, d *fsm.FailedDelivery) er
 		return err
 	}
 
+	place := min(d.Seq, r.part.Next-1)
 	if selected == 0 {
-		r.cutter.skip(d.Seq, uint64(len(members))+dropped)
+		r.cutter.skip(place, uint64(len(members))+dropped)
 		return nil
 	}
 
@@ -61,7 +62,7 @@ func (r *letterReader) readParked(ctx context.Context, d *fsm.FailedDelivery) er
 	open.results.Skipped += dropped
 	open.along = uint64(len(members)) - selected
 	open.batch = emit.Batch{ID: d.ID, First: d.Seq, Last: members[len(members)-1].Seq, Deliveries: members}
-	r.cutter.cut(d.Seq + 1)
+	r.cutter.cut(place + 1)
 	return nil
 }
 
