@@ -220,8 +220,8 @@ func (m *Machine) LostDiscards(ref delivery.EmitterRef) Batch {
 	discardsTo, cancelsTo := m.mu.lostDiscards(e)
 	lost := Batch{First: e.start + 1, Last: max(discardsTo, min(cancelsTo, e.routing.changed))}
 
-	// A cancelled copy also stands for its original, which may be older than the emitter.
-	if discardsTo > 0 && e.spec.Delays() {
+	// A discarded copy also stands for its original, which may be older than the emitter.
+	if discardsTo > 0 && e.spec.MayHaveDelayed() {
 		lost.First = 1
 	}
 	return lost

@@ -222,6 +222,27 @@ func TestOnlyARangeThatMayReachDiscardsFromBeforeLevel2IsRefused(t *testing.T) {
 	}, pinned)
 }
 
+func TestARangeIsRefusedIfAQueueHasPurgedCopiesOfOlderEventsBeforeLevel2(t *testing.T) {
+	pinned := func(c *config.Config) { c.Cluster.MaxFeatureLevel = 1 }
+	withTrueTime(t, 1, func(t *testing.T, q queues) {
+		q.declare(keptAnHour, "")
+		q.remind("t", 0, "older than the queue")
+		q.declare(keptAnHour, "", `{"name":"late","kind":"queue"}`)
+		requireSentAndLeftOut(t, q.runJob("late", wholeRange), 1, 0)
+		q.on("late").as("operator").must("PurgeQueue", nil)
+
+		q.nodes[0].cfg.Cluster.MaxFeatureLevel = 0
+		q.restart(0)
+		time.Sleep(20 * time.Second)
+
+		status, body := q.postJSON("jobs", jobAt("late", wholeRange))
+		time.Sleep(5 * time.Second)
+		require.Equal(t, "0 0 0", q.on("late").counts())
+		require.Equal(t, http.StatusConflict, status, body)
+		require.Contains(t, body, "--include-cancelled")
+	}, pinned)
+}
+
 func TestAReplayClosesNoInvalidEventBecauseOfAFormerDefaultType(t *testing.T) {
 	withTrueTime(t, 1, func(t *testing.T, q queues) {
 		const (
