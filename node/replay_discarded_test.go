@@ -185,6 +185,29 @@ func TestCopiesOfDeadLettersLeaveOutWhatTheirReceiverHasDiscarded(t *testing.T) 
 	})
 }
 
+func TestADeadLetterIsNotCopiedAgainAfterItsCopyWasPurged(t *testing.T) {
+	const copies = `"kind":"dead_letters","force":true,"to":"q"`
+
+	for name, ids := range map[string]string{"same ids": "", "new ids": `,"new_ids":true`} {
+		t.Run(name, func(t *testing.T) {
+			withTrueTime(t, 1, func(t *testing.T, q queues) {
+				q.declare(keptAnHour, "", newBodies(t).timed(`"transform":"data.absent"`))
+				q.remind("t", 0, "purged")
+				require.Len(t, q.letters("w", "poison"), 1)
+				require.Equal(t, 1, q.take())
+
+				requireSentAndLeftOut(t, q.runJob("w", copies+ids), 1, 0)
+				q.as("operator").must("PurgeQueue", nil)
+				q.remind("t", 0, "kept")
+				require.Len(t, q.letters("w", "poison"), 2)
+
+				requireSentAndLeftOut(t, q.runJob("w", copies+ids), 1, 1)
+				requireSentAndLeftOut(t, q.runJob("w", copies+ids+askedForThem), 2, 0)
+			})
+		})
+	}
+}
+
 func TestOnlyARangeThatMayReachDiscardsFromBeforeLevel2IsRefused(t *testing.T) {
 	pinned := func(c *config.Config) { c.Cluster.MaxFeatureLevel = 1 }
 	withTrueTime(t, 1, func(t *testing.T, q queues) {

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"penstock/emit"
 	"penstock/event"
 	"penstock/fsm"
 	"penstock/internal/delivery"
@@ -28,13 +29,13 @@ const (
 // errStillSearching says that the time ran out during a search for discarded copies, which the next read will continue.
 var errStillSearching = errors.New("the search for discarded copies is not finished")
 
-// fate says what the later copies of an event mean for a range.
+// fate says whether an emitter has discarded an event, or a later copy of it.
 type fate int
 
 const (
-	noCopyDiscarded fate = iota
-	copyDiscarded
-	copiesUnknown // there were too many, or the log has lost some
+	notDiscarded fate = iota
+	wasDiscarded
+	copiesUnknown // too many copies were discarded, or the log has lost some
 )
 
 // discardedCopies finds the events that an emitter has discarded in the form of a later copy, which a replay or a move has made.
@@ -80,13 +81,13 @@ func (s *Service) discardedCopiesOf(e *fsm.EmitterInfo) *discardedCopies {
 }
 
 // fateOf reports whether the emitter has discarded a later copy of the event. A nil receiver knows of none.
-func (c *discardedCopies) fateOf(ctx context.Context, it item) (fate, error) {
+func (c *discardedCopies) fateOf(ctx context.Context, d *emit.Delivery) (fate, error) {
 	if c == nil {
-		return noCopyDiscarded, nil
+		return notDiscarded, nil
 	}
 
 	before := c.progress.Load()
-	result, err := c.lookUp(ctx, it)
+	result, err := c.lookUp(ctx, d)
 	switch {
 	case err == nil:
 		return result, nil
@@ -97,10 +98,10 @@ func (c *discardedCopies) fateOf(ctx context.Context, it item) (fate, error) {
 	}
 }
 
-func (c *discardedCopies) lookUp(ctx context.Context, it item) (fate, error) {
+func (c *discardedCopies) lookUp(ctx context.Context, d *emit.Delivery) (fate, error) {
 	discards := c.service.deps.Machine.DiscardCount(c.ref)
 	if discards == 0 {
-		return noCopyDiscarded, nil
+		return notDiscarded, nil
 	}
 
 	if err := c.lock.Acquire(ctx, 1); err != nil {
@@ -108,34 +109,34 @@ func (c *discardedCopies) lookUp(ctx context.Context, it item) (fate, error) {
 	}
 	defer c.lock.Release(1)
 
-	if discards != c.discards || it.Seq < c.coveredAfter {
-		if err := c.readAfter(ctx, it.Seq); err != nil {
+	if discards != c.discards || d.Seq < c.coveredAfter {
+		if err := c.readAfter(ctx, d.Seq); err != nil {
 			return 0, err
 		}
-		c.discards, c.coveredAfter = discards, it.Seq
+		c.discards, c.coveredAfter = discards, d.Seq
 	}
 
 	switch {
-	case c.lastCopyOf(it) > it.Seq:
-		return copyDiscarded, nil
-	case c.unknownTo > it.Seq:
+	case c.lastCopyOf(d) > d.Seq:
+		return wasDiscarded, nil
+	case c.unknownTo > d.Seq:
 		return copiesUnknown, nil
 	default:
-		return noCopyDiscarded, nil
+		return notDiscarded, nil
 	}
 }
 
 // lastCopyOf returns the sequence number of the last discarded copy of an event's message, or 0.
-func (c *discardedCopies) lastCopyOf(it item) uint64 {
+func (c *discardedCopies) lastCopyOf(d *emit.Delivery) uint64 {
 	if len(c.lastCopy) == 0 {
 		return 0
 	}
 
-	id, copied := it.Event.Extension(event.ExtensionMessageID)
+	id, copied := d.Event.Extension(event.ExtensionMessageID)
 	if !copied {
-		id = c.service.deps.Machine.MessageID(it.Position)
+		id = c.service.deps.Machine.MessageID(d.Position)
 	}
-	return max(c.lastCopy[maphash.String(c.seed, id)], c.lastCopy[maphash.Comparable(c.seed, it.Seq)])
+	return max(c.lastCopy[maphash.String(c.seed, id)], c.lastCopy[maphash.Comparable(c.seed, d.Seq)])
 }
 
 // readAfter reads the discarded events after a sequence number that it hasn't read yet.

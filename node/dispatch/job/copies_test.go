@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -87,6 +88,34 @@ func TestARangeLeavesOutTheEventsBeforeADiscardedCopyOfTheirMessage(t *testing.T
 			})
 		})
 	}
+}
+
+func TestARangeLeavesOutAnEventWhoseCopyIsDiscardedAfterItWasRead(t *testing.T) {
+	const last = 50
+
+	inVirtualTime(t, spec.OrderTotal, 1, func(t *testing.T, h *harness) {
+		h.finished(last, delivery.Delivered, 200)
+		h.channel.Emitters[0].Delay = 1
+		h.Put(h.channel)
+		copied := h.addCopy(last, "e", byReplay)
+		h.decide(copied, copied, copied)
+
+		// Pause the job when it has read the last event, but has not sent it yet.
+		h.startRange(command.JobStart{}, command.JobOptions{SkipDiscarded: true})
+		h.own()
+		time.Sleep(400 * time.Millisecond)
+		h.control(command.JobPaused)
+		time.Sleep(time.Minute)
+		require.NotContains(t, h.seqs(), uint64(last))
+
+		// Unlike a purge, an expiry doesn't make the job read its events again.
+		require.Equal(t, command.OK, h.Report(h.Emitter("c", "e"), command.Outcome{First: copied, Last: copied, Kind: delivery.Expired}))
+		h.control(command.JobRunning)
+		time.Sleep(time.Minute)
+
+		require.NotContains(t, h.seqs(), uint64(last))
+		require.Equal(t, [2]uint64{last - 1, 1}, [2]uint64{h.job().Delivered, h.job().Discarded})
+	})
 }
 
 func TestADryRunSeesTheCopiesThatWereDiscardedSinceTheLastOne(t *testing.T) {

@@ -55,6 +55,9 @@ func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emi
 		return cfg.Outdated != nil && cfg.Outdated()
 	}
 
+	discards := s.newDiscardCheck(j)
+	recheck := func(st *step) error { return st.dropDiscarded(ctx, discards) }
+
 	var (
 		window  = semaphore.NewWeighted(windowBytes)
 		ended   = make(chan *step, windowSteps) // never full, because its steps are in the window
@@ -83,7 +86,7 @@ func (s *Service) run(ctx context.Context, j *fsm.Job, cfg emit.Config, deps emi
 
 			// A step must not block a key before the earlier events of that key have their results, or the next owner would fail them.
 			turn := replay.Queue(&st.batch, st.rejected.Blocked...)
-			senders.Go(func() { supplier{st, &s.deps, j, &cfg, outdated}.send(ctx, attemptCtx, turn, ended) })
+			senders.Go(func() { supplier{st, &s.deps, j, &cfg, outdated, recheck}.send(ctx, attemptCtx, turn, ended) })
 			return true
 		})
 		if ctx.Err() == nil {

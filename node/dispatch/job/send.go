@@ -39,6 +39,8 @@ type supplier struct {
 	cfg  *emit.Config
 	// outdated reports whether the batch was built, or would be sent, under settings that have changed since.
 	outdated func() bool
+	// recheck drops the events of a step that were discarded since they were read.
+	recheck func(*step) error
 }
 
 // send delivers the batch or gives it up, unless ctx ends first. It then passes the step to ended, and ends the turn.
@@ -87,11 +89,15 @@ func (s supplier) mayAct() error {
 // Ready fails unless the job may send now. It also removes the events that were discarded, and the dead letters that were resolved,
 // since they were read.
 func (s supplier) Ready() (err error) {
+	// This may have to read the log, so it comes before the look at the job's state.
+	if s.job.SkipDiscarded {
+		if err := s.recheck(s.step); err != nil {
+			return err
+		}
+	}
+
 	if err := s.mayAct(); err != nil {
 		return err
-	}
-	if s.job.SkipDiscarded {
-		s.dropDiscarded(s.deps.Machine, s.job)
 	}
 	if s.job.FromLog {
 		return nil

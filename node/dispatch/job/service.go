@@ -124,7 +124,7 @@ func (s *Service) resume(ctx context.Context, id [16]byte, cfg emit.Config, deps
 
 // read yields the job's unfinished steps in log order, until yield returns false or ctx ends.
 func (s *Service) read(ctx context.Context, j *fsm.Job, yield func(*step) bool) error {
-	c := &cutter{job: j, idKey: s.deps.Machine.IDKey(j.ChannelIndex), yield: yield}
+	c := &cutter{job: j, idKey: s.deps.Machine.IDKey(j.ChannelIndex), discards: s.newDiscardCheck(j), yield: yield}
 	if j.FromLog {
 		return s.readEvents(ctx, j, c)
 	}
