@@ -219,6 +219,28 @@ func TestAWebhookWithAnotherBodyOrTypeIsKept(t *testing.T) {
 	require.Equal(t, kept.ID, kept.StoredHeaders().Values["x-id"], "a handler must not see the old id")
 }
 
+func TestAnElementOfASplitWebhookWithAnotherTypeOrKeyIsKept(t *testing.T) {
+	s, bed, _ := atLevel2(t)
+	c := fromShop()
+	c.Split = "/items"
+	c.Inbound.ID = spec.Selector{Field: "/id"}
+	c.Inbound.Type = spec.Selector{Field: "/event"}
+	c.Inbound.Key = spec.Selector{Field: "/shop"}
+	ch := bed.Put(c)
+	send := func(fields string) []int {
+		return counts(deliver(t, s, ch, `{"id":"order-17",`+fields+`,"items":[{"sku":"a"}]}`))
+	}
+
+	require.Equal(t, []int{1, 0, 0}, send(`"event":"shipped","shop":"north"`))
+	require.Equal(t, []int{0, 0, 0}, send(`"event":"shipped","shop":"north","try":2`), "a retry")
+	require.Equal(t, []int{1, 1, 1}, send(`"event":"returned","shop":"north"`), "another type")
+	require.Equal(t, []int{1, 1, 1}, send(`"event":"shipped","shop":"south"`), "another key")
+
+	c.Inbound.Key.Field = "/event"
+	ch = bed.Put(c)
+	require.Equal(t, []int{0, 0, 0}, send(`"event":"shipped","shop":"north"`), "a retry under a changed spec")
+}
+
 func TestAWebhookStaysTheSameWhateverItsSelectorsMakeOfIt(t *testing.T) {
 	s, bed, _ := atLevel2(t)
 	misspelt := fromShop()

@@ -117,13 +117,13 @@ func (m Message) Content() func(*event.Event) uint64 {
 		return nil
 	}
 
-	// Two webhooks with the same body are still different events if a header gives them different types or keys, or if
-	// their stored parameters differ.
+	// Two events with the same data are still different if they have different types, keys or stored parameters. A field
+	// is part of the data, unless the event is only an element of the body.
 	var names, labels []string
 	for _, s := range slices.Concat(in.SignatureScheme().Type, []spec.Selector{in.Type, in.Key}) {
-		if s.Header != "" {
-			names = append(names, strings.ToLower(s.Header))
-			labels = append(labels, m.request.Header.Get(s.Header))
+		if s.Header != "" || (s.Field != "" && m.channel.Split != "") {
+			names = append(names, cmp.Or(s.Field, strings.ToLower(s.Header)))
+			labels = append(labels, m.first(s))
 		}
 	}
 
