@@ -7,6 +7,7 @@ import (
 	"penstock/event"
 	"penstock/fsm/internal/wire"
 	"penstock/internal/delivery"
+	"penstock/internal/spec"
 )
 
 // discards is an emitter's memory of the events that it must not send again: those that were purged, discarded, cancelled or
@@ -22,6 +23,20 @@ type discards struct {
 	// Events up to discardsLostTo may have been discarded without a mark, and filtered ones up to cancelsLostTo may have been
 	// cancelled without an entry in cancelled.
 	discardsLostTo, cancelsLostTo uint64
+
+	// tookCopies is set once the emitter has ceased to take copies, because it may still have or have discarded some.
+	tookCopies bool
+}
+
+// mayHaveCopies reports whether some of the emitter's events may be copies that a replay or a move has added.
+func (e *emitter) mayHaveCopies() bool { return e.spec.MayHaveDelayed() || e.discards.tookCopies }
+
+// rememberCopies must precede a change of the emitter's spec to want.
+func (s *state) rememberCopies(e *emitter, want *spec.Emitter) {
+	if s.feature >= secondLevel && e.spec.MayHaveDelayed() && !want.MayHaveDelayed() {
+		e.discards.tookCopies = true
+		markEmitterRowDirty(s, e, tableLostDiscards)
+	}
 }
 
 // forgetDiscardsEvery is long, because each pass has to look at all the blocks that an old dead letter keeps.
@@ -161,6 +176,15 @@ func (m *Machine) Discarded(ref delivery.EmitterRef, seq uint64, source, id stri
 	return seq <= e.discards.cancelled.lastSeq[shortKey(&key)]
 }
 
+// MayHaveCopies reports whether a discard of the emitter may have been that of a copy, which also stands for its original.
+func (m *Machine) MayHaveCopies(ref delivery.EmitterRef) bool {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
+
+	e := m.mu.emitter(ref)
+	return e != nil && e.mayHaveCopies()
+}
+
 // DiscardCount returns the emitter's count of discarded deliveries, which grows whenever DiscardBlocks gains an event.
 func (m *Machine) DiscardCount(ref delivery.EmitterRef) uint64 {
 	m.mu.RLock()
@@ -221,7 +245,7 @@ func (m *Machine) LostDiscards(ref delivery.EmitterRef) Batch {
 	lost := Batch{First: e.start + 1, Last: max(discardsTo, min(cancelsTo, e.routing.changed))}
 
 	// A discarded copy also stands for its original, which may be older than the emitter.
-	if discardsTo > 0 && e.spec.MayHaveDelayed() {
+	if discardsTo > 0 && e.mayHaveCopies() {
 		lost.First = 1
 	}
 	return lost
@@ -245,16 +269,27 @@ func markDiscardedDirty(s *state, e *emitter, _ table) {
 	}
 }
 
-// appendLostDiscards encodes where an emitter's memory of discards begins. The row exists only if that memory is incomplete.
+// appendLostDiscards encodes where an emitter's memory of discards begins. The row exists only if that memory is incomplete,
+// or if the emitter has ceased to take copies.
 //
 //	key    channel, emitter
-//	value  discards lost to n, cancels lost to n
+//	value  discards lost to n, cancels lost to n; if it is set: took copies b
 func appendLostDiscards(dst []byte, e *emitter, _ rowID) ([]byte, bool) {
 	d := &e.discards
-	return wire.AppendUint(wire.AppendUint(dst, d.discardsLostTo), d.cancelsLostTo), d.discardsLostTo+d.cancelsLostTo > 0
+	dst = wire.AppendUint(wire.AppendUint(dst, d.discardsLostTo), d.cancelsLostTo)
+	if d.tookCopies {
+		return wire.AppendBool(dst, true), true
+	}
+	return dst, d.discardsLostTo+d.cancelsLostTo > 0
 }
 
 func readLostDiscards(_ *state, e *emitter, _ rowID, r *wire.Reader) {
 	e.discards.discardsLostTo = r.Uint()
 	e.discards.cancelsLostTo = r.Uint()
+
+	if r.Len() > 0 {
+		if e.discards.tookCopies = r.Bool(); !e.discards.tookCopies {
+			r.Fail("an unset mark of copies")
+		}
+	}
 }

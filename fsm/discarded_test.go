@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -129,6 +130,20 @@ func TestDiscardsFromBeforeLevel2AreLostOnlyUpToTheLastResolvedEvent(t *testing.
 	r.raiseLevel()
 	require.Equal(t, Batch{First: 1, Last: 3}, r.reopen().LostDiscards(e.EmitterRef))
 	require.Equal(t, []uint64{2, 4, 5}, discardedOf(r.m, e, 5))
+}
+
+func TestAnEmitterMayStillHaveCopiesAfterItsDelayIsRemoved(t *testing.T) {
+	r, e := withFivePendingEvents(t, singlesEmitter("e"))
+	r.raiseLevel()
+	require.False(t, r.m.MayHaveCopies(e.EmitterRef))
+
+	delayed := singlesEmitter("e")
+	delayed.Delay = spec.Duration(time.Hour)
+	require.Equal(t, command.OK, r.putChannel(channelOf("c", delayed)).Status)
+	require.Equal(t, command.OK, r.putChannel(channelOf("c", singlesEmitter("e"))).Status)
+
+	require.True(t, r.reopen().MayHaveCopies(e.EmitterRef))
+	require.Equal(t, dumpOf(t, r.m), dumpOf(t, r.reopen()))
 }
 
 func TestCancellationsFromBeforeLevel2MatterOnceTheFilterChanges(t *testing.T) {

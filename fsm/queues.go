@@ -14,6 +14,7 @@ import (
 // setSpec gives an emitter its spec, and keeps the index of queues up to date.
 func (s *state) setSpec(e *emitter, want *spec.Emitter) {
 	s.unlistQueue(e)
+	s.rememberCopies(e, want)
 	e.spec = *want
 	e.besideQueue = besideQueue(&e.ch.spec, want)
 	if want.Queue != nil {

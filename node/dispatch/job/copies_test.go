@@ -201,3 +201,16 @@ func TestADryRunContinuesASearchForCopiesThatOutlastsARequest(t *testing.T) {
 		require.EqualValues(t, purged, copies.progress.Load(), "each is read once")
 	})
 }
+
+func TestAPurgedCopyKeepsItsOriginalAwayAfterTheDelayIsRemoved(t *testing.T) {
+	withDelivered(t, 2, func(t *testing.T, h *harness) {
+		h.addCopy(1, "e", byReplay)
+		h.purge()
+		h.channel.Emitters[0].Delay = 0
+		h.Put(h.channel)
+
+		h.startRange(command.JobStart{}, command.JobOptions{SkipDiscarded: true})
+		h.runFor(time.Minute)
+		require.Equal(t, []uint64{2}, h.seqs())
+	})
+}

@@ -30,8 +30,8 @@ type discardCheck struct {
 func (s *Service) newDiscardCheck(j *fsm.Job) discardCheck {
 	check := discardCheck{machine: s.deps.Machine, job: j}
 
-	// Only these emitters take copies.
-	if target, _ := check.machine.Emitter(j.TargetRef()); j.SkipDiscarded && target.Spec.MayHaveDelayed() {
+	// The search reads every discarded event, so spare it the emitters that have never taken a copy.
+	if target, _ := check.machine.Emitter(j.TargetRef()); j.SkipDiscarded && check.machine.MayHaveCopies(j.TargetRef()) {
 		check.copies = s.discardedCopiesOf(&target)
 	}
 	return check
