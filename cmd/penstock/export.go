@@ -130,7 +130,8 @@ func (s recordSheet) Write(line []byte) (int, error) {
 	return len(line), s.out.row(letterCells(d, &r.Event)...)
 }
 
-// exportReachable adds the records that each node in --addr has itself. Its error counts the open dead letters that are still missing.
+// exportReachable adds the records that each node in --addr has itself. Its error counts the open dead letters that are still missing,
+// or may be.
 func (a *app) exportReachable(ctx context.Context, f client.DeadLetterFilter, open []apitype.DeadLetter, out *dedupWriter) error {
 	f.Local = true
 	var errs []error
@@ -143,14 +144,23 @@ func (a *app) exportReachable(ctx context.Context, f client.DeadLetterFilter, op
 		}
 	}
 
-	missing := map[string]int{}
+	missing, unconfirmed := map[string]int{}, map[string]int{}
 	for _, d := range open {
-		if !out.seen[d.ID] {
-			missing[fmt.Sprintf("%s/%s on node %s", d.Channel, d.Emitter, cmp.Or(d.Owner, "(none)"))]++
+		place := fmt.Sprintf("%s/%s on node %s", d.Channel, d.Emitter, cmp.Or(d.Owner, "(none)"))
+		switch events := cmp.Or(d.Selected, d.Events); {
+		case !out.seen[d.ID]:
+			missing[place]++
+		case events > 1:
+			// Each event of a parked batch has its own record, but the list has only the id of the first.
+			unconfirmed[place] += events
 		}
 	}
+
 	for _, place := range slices.Sorted(maps.Keys(missing)) {
 		errs = append(errs, fmt.Errorf("missing: %s of %s", humanize.Count(missing[place], "dead letter"), place))
+	}
+	for _, place := range slices.Sorted(maps.Keys(unconfirmed)) {
+		errs = append(errs, fmt.Errorf("possibly incomplete: the %s of %s", humanize.Count(unconfirmed[place], "parked event"), place))
 	}
 	return errors.Join(errs...)
 }

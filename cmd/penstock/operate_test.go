@@ -55,6 +55,40 @@ func TestExportWithAnOwnerDownPrintsTheRestAndNamesWhatIsMissing(t *testing.T) {
 	}
 }
 
+// A parked batch is listed under the id of its first event, but has a record for each. A script may discard all of them as soon as
+// their export has succeeded.
+func TestExportThatBreaksOffInAParkedBatchFails(t *testing.T) {
+	const first = "{\"id\":\"a\",\"state\":\"parked\"}\n"
+
+	for name, c := range map[string]struct {
+		size     string
+		complete bool
+	}{
+		"a whole batch":          {size: `"events":3`},
+		"two events of a batch":  {size: `"events":3,"selected":2`},
+		"only its first event":   {size: `"events":3,"selected":1`, complete: true},
+		"a batch with one event": {size: `"events":1`, complete: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			// The owner has died halfway, and the node that responds has no records of its own.
+			f := newFake(t, map[string]string{
+				"GET /v1/dlq":                    `{"dead_letters":[{"id":"a","channel":"orders","emitter":"mail","owner":"n3","state":"parked",` + c.size + `}]}`,
+				"GET /v1/dlq/export":             first + `export incomplete: "read the dead letters of node n3"`,
+				"GET /v1/dlq/export?all_nodes=0": "",
+			})
+
+			code, out, errs := cli(t, f, "", "dlq", "export")
+			require.Equal(t, first, out)
+			if c.complete {
+				require.Zero(t, code, errs)
+				return
+			}
+			require.Equal(t, exitFailed, code)
+			require.Regexp(t, `possibly incomplete: the \d parked events of orders/mail on node n3`, errs)
+		})
+	}
+}
+
 // brieflyFullDisk fails one write, and accepts those before and after it.
 type brieflyFullDisk struct {
 	failingWrite int // counted from 1
