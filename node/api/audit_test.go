@@ -8,8 +8,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"penstock/client/apitype"
+	"penstock/event"
+	"penstock/fsm/command"
+	"penstock/internal/delivery"
 	"penstock/internal/pluginhost"
 	"penstock/internal/testkit/bubble"
+	"penstock/node/audit"
+	"penstock/node/internal/testbed"
 )
 
 func (s *surface) lastRecord() apitype.AuditRecord {
@@ -145,4 +150,26 @@ func TestTheAuditFilterKnowsTheActionOfEveryRoute(t *testing.T) {
 	unknown := s.call("GET", "/v1/audit?action=puase", "").problem(400, "bad-request")
 	require.Equal(t, "action", unknown.Field)
 	require.Contains(t, unknown.Detail, "emitter.pause")
+}
+
+func TestTheTrailNamesEventsHoweverLargeTheirRequestsAre(t *testing.T) {
+	const requestBytes = 4 << 20
+	s, em := hooked(t, nil)
+
+	var letterIDs, want []string
+	for i := range namedBytes/requestBytes + 2 {
+		e := testbed.Event(fmt.Sprint("order-", i))
+		e.Data = fmt.Appendf(nil, "%q", strings.Repeat("x", requestBytes))
+		index, _ := s.Commit(s.RequestOf("orders", e))
+
+		o := outcome(delivery.Poison, uint64(i+1), s.Now())
+		o.Positions = []event.Position{{Index: index}}
+		require.Equal(t, command.OK, s.Report(em, o))
+
+		letterIDs = append(letterIDs, s.Machine.DeadLetterID(em.EmitterRef, o.Positions[0]))
+		want = append(want, audit.EventTarget(e.ID))
+	}
+
+	s.post("/v1/dlq/discard", fmt.Sprintf(`{"ids":["%s"],"reason":"r"}`, strings.Join(letterIDs, `","`)))
+	require.Subset(t, s.lastRecord().IDs, want)
 }

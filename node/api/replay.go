@@ -204,7 +204,10 @@ func (a deadLetterAPI) eventTargets(ctx context.Context, letters []fsm.FailedDel
 	defer cores.Leave(ctx)
 
 	names := make([]apitype.DeadLetter, len(letters))
-	a.nameEvents(ctx, letters, names, namedBytes)
+	for named := 0; named < len(letters) && ctx.Err() == nil; {
+		named += a.nameEvents(ctx, letters[named:], names[named:], namedBytes)
+	}
+
 	for i, d := range letters {
 		targets = append(targets, audit.EventTarget(cmp.Or(names[i].EventID, apitype.Position(d.Position).String())))
 	}
