@@ -18,6 +18,9 @@ type DelayedFilter struct {
 	apitype.PendingSelector
 	Emitter string // "" selects all
 	Limit   int    // 0 means no limit
+
+	// OnWarnings, if set, is told when the list may be incomplete.
+	OnWarnings func([]string)
 }
 
 // Delayed returns the selected events of a channel that are not due yet, soonest first.
@@ -47,6 +50,10 @@ func (c *Client) DelayedPages(ctx context.Context, channel string, f DelayedFilt
 			if err := c.get(ctx, path("channels", channel, "delayed"), query, &page); err != nil {
 				yield(nil, err)
 				return
+			}
+
+			if len(page.Warnings) > 0 && f.OnWarnings != nil {
+				f.OnWarnings(page.Warnings)
 			}
 
 			events := page.Events[:min(len(page.Events), left)]

@@ -60,7 +60,7 @@ func TestTheOwnerTellsWhyItsEmitterIsBlocked(t *testing.T) {
 
 		waiting, err := w.control.Inspect(t.Context(), 2, 0)
 		require.NoError(t, err)
-		require.Equal(t, Waiting{LastFailure: "410 Gone", Blocked: "the channel has used up its quota"}, waiting)
+		require.Equal(t, Waiting{NextToRead: 2, LastFailure: "410 Gone", Blocked: "the channel has used up its quota"}, waiting)
 	})
 }
 

@@ -91,6 +91,8 @@ type Waiting struct {
 	Blocked string `json:"blocked,omitempty"`
 	// ReplaysThrottled is the remaining time for which a rate limit delays the emitter's replays.
 	ReplaysThrottled time.Duration `json:"replays_throttled,omitempty"`
+	// NextToRead is the first sequence number that the emitter hasn't read yet. It is 0 if the owner doesn't say.
+	NextToRead uint64 `json:"next_to_read,omitempty"`
 }
 
 // Inspect describes the pending delivery seq. orderKey is its Delivery.OrderKey, because the Run may not have
@@ -123,6 +125,7 @@ func (r *runner) inspect(seq, orderKey uint64) Waiting {
 		LastFailure:      r.mode.lastFailure(),
 		NotMade:          status.NotMade,
 		Blocked:          r.letters.cause,
+		NextToRead:       r.reader.after + 1,
 	}
 	w.Failures = slices.Clone(own.history)
 

@@ -21,6 +21,8 @@ type DelayedPage struct {
 	Events []DelayedEvent `json:"events"`
 	// Next is the value of ?after= for the next page. The last page has none.
 	Next string `json:"next,omitempty"`
+	// Warnings on the first page name the emitters whose later events are missing, because they wait behind a backlog.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // PendingSelector chooses among pending events. Its zero value selects all.

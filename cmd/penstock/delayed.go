@@ -61,6 +61,7 @@ Rows are printed as they arrive, so a failure can leave a partial list.`,
 func (a *app) printDelayed(ctx context.Context, c *client.Client, channel string, filter client.DelayedFilter) error {
 	limit := filter.Limit
 	filter.Limit = oneMore(limit)
+	filter.OnWarnings = a.warn
 
 	truncated, err := printPages(a, a.delayedPrinter(ctx, c), c.DelayedPages(ctx, channel, filter), limit)
 	if err != nil {

@@ -61,13 +61,24 @@ func (a delayedAPI) list(r *http.Request) (apitype.DelayedPage, *problem) {
 		emitters = []fsm.EmitterInfo{e}
 	}
 
+	var warnings []string
+	if query.Get("after") == "" {
+		for _, name := range a.pending.AwaitReads(ctx, emitters) {
+			warnings = append(warnings, fmt.Sprintf("the list may be incomplete, because %s/%s hasn't read all of its backlog yet; "+
+				"look up a later event with penstock explain", ch.Name, name))
+		}
+	}
+
 	q.Selection, q.Limit = selection, limit
 	q.Scope = fmt.Sprintf("%d %q %#v", ch.Index, query.Get("emitter"), selector)
 	page, err := a.pending.List(ctx, emitters, q)
 	if err != nil {
 		return apitype.DelayedPage{}, a.listProblem(err)
 	}
-	return a.delayedPageOf(ch, page), nil
+
+	out := a.delayedPageOf(ch, page)
+	out.Warnings = warnings
+	return out, nil
 }
 
 func (a delayedAPI) listProblem(err error) *problem {
