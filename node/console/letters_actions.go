@@ -15,6 +15,10 @@ import (
 // discardTimeout limits how long a single click keeps discarding.
 const discardTimeout = 20 * time.Second
 
+// leftTheGroup ends a sentence about events that a page has counted, but that its action did not find. The API doesn't say why.
+const leftTheGroup = "have left the group since it was counted. They were delivered or discarded, or they may have failed again " +
+	"and now be in another group."
+
 func (v *visit) tryOne() error {
 	id := v.Param("id")
 	out, err := v.api.Replay(v.ctx, apitype.ActionRequest{IDs: []string{id}, Reason: v.field("reason")})
@@ -88,9 +92,12 @@ func (v *visit) discard() error {
 	case err != nil:
 		n.Tone, n.Text = "warn", "A later request failed, so some events may remain."
 	case total == 0 && left == 0:
-		n.Tone, n.Title = "warn", "These events were already replayed or discarded, so this request changed nothing"
+		n.Tone, n.Title, n.Text = "warn", "Nothing was discarded", "These events "+leftTheGroup
 	case left > 0:
 		n.Tone, n.Text = "warn", fmt.Sprintf("The group still has %s, of which a replay is holding %s.", humanize.Count(left, "event"), humanize.Number(last.InReplay))
+	case total < count:
+		n.Title += " of the " + humanize.Number(count) + " that you confirmed"
+		n.Tone, n.Text = "warn", "The others "+leftTheGroup
 	}
 	return v.done("dead-letters", n)
 }
@@ -113,6 +120,6 @@ func (v *visit) export() error {
 		Title:   "There was nothing to export",
 		Tone:    "warn",
 		Command: dlqCommand("export", s),
-		Text:    "These dead letters were replayed or discarded in the meantime.",
+		Text:    "These dead letters " + leftTheGroup,
 	})
 }

@@ -1,0 +1,84 @@
+package node
+
+import (
+	"html"
+	"net/http"
+	"net/http/cookiejar"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"penstock/client/apitype"
+	"penstock/internal/testkit/bubble"
+)
+
+// These tests confirm a form after its page has gone out of date, which an open dialog does because it stops the live refresh.
+
+func browserAt(r *running) *site {
+	s := &site{running: r, home: "http://" + r.cfg.Node.HTTP + "/console/", browser: bubble.Client(r.t)}
+	s.browser.Jar, _ = cookiejar.New(nil) // never fails
+	return s
+}
+
+// formOn returns the address of a page's first form that has this text in its address.
+func (s *site) formOn(page, text string) string {
+	s.t.Helper()
+	for _, form := range postPattern.FindAllStringSubmatch(s.visit(page, nil).html, -1) {
+		if address := html.UnescapeString(form[1]); strings.Contains(address, text) {
+			return address
+		}
+	}
+	require.FailNow(s.t, page+" has no form with "+text)
+	return ""
+}
+
+func (s *site) confirm(form string) string { return s.visit(form, url.Values{"reason": {"test"}}).html }
+
+func (in *incident) failWith(status int) {
+	in.respondWith(func(w http.ResponseWriter, _, _ string) { w.WriteHeader(status) })
+}
+
+func (in *incident) billing() apitype.LedgerRow {
+	return ask[apitype.Emitter](in.running, "GET /v1/emitters/orders/billing", "").Ledger
+}
+
+func TestADiscardDoesNotCallEventsFinishedThatHaveOnlyLeftTheirGroup(t *testing.T) {
+	withIncident(t, "key", func(t *testing.T, in *incident) {
+		s := browserAt(in.running)
+		in.rejectRefunds("no such order")
+		in.send(1, "order.refunded")
+		time.Sleep(30 * time.Second)
+		discard := s.formOn("dead-letters", "discard?")
+
+		in.failWith(http.StatusBadRequest)
+		ask[apitype.Retried](in.running, "POST /v1/emitters/orders/billing/retry", "")
+		time.Sleep(30 * time.Second)
+
+		after := s.confirm(discard)
+		require.EqualValues(t, 1, in.billing().Parked)
+		require.NotContains(t, after, "already replayed or discarded")
+		require.Contains(t, after, "may have failed again")
+	})
+}
+
+func TestADiscardSaysThatItHasMissedSomeOfTheConfirmedEvents(t *testing.T) {
+	withIncident(t, "key", func(t *testing.T, in *incident) {
+		s := browserAt(in.running)
+		in.rejectRefunds("no such order")
+		in.send(2, "order.refunded")
+		time.Sleep(30 * time.Second)
+		discard := s.formOn("dead-letters", "discard?")
+		require.Contains(t, discard, "count=2")
+
+		in.failWith(http.StatusBadRequest)
+		ask[apitype.ActionResult](in.running, "POST /v1/dlq/replay", apitype.ActionRequest{IDs: []string{in.groups("").Groups[0].Example}})
+		time.Sleep(30 * time.Second)
+
+		after := s.confirm(discard)
+		require.EqualValues(t, 1, in.billing().Parked)
+		require.Contains(t, after, "Discarded 1 event of the 2 that you confirmed")
+	})
+}
