@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"html"
 	"net/http"
 	"net/http/cookiejar"
@@ -81,4 +82,25 @@ func TestADiscardSaysThatItHasMissedSomeOfTheConfirmedEvents(t *testing.T) {
 		require.EqualValues(t, 1, in.billing().Parked)
 		require.Contains(t, after, "Discarded 1 event of the 2 that you confirmed")
 	})
+}
+
+func TestALateActionOnADelayedEventDoesNotCallADeadLetterFinished(t *testing.T) {
+	for _, verb := range []string{"cancel", "send"} {
+		t.Run(verb, func(t *testing.T) {
+			withIncident(t, "none", func(t *testing.T, in *incident) {
+				s := browserAt(in.running)
+				ask[apitype.Applied](in.running, "PUT /v1/channels/orders", fmt.Sprintf(`{"semantics":"at-least-once","order":"none",`+
+					`"emitters":[{"name":"billing","kind":"webhook","delay":"1m","webhook":{"url":%q}}]}`, in.url))
+				in.rejectRefunds("no such order")
+				in.send(1, "order.refunded")
+				form := s.formOn("emitter?channel=orders&name=billing", "do="+verb)
+				time.Sleep(2 * time.Minute)
+
+				after := s.confirm(form)
+				require.EqualValues(t, 1, in.billing().Dead)
+				require.NotContains(t, after, "already delivered or discarded")
+				require.Contains(t, after, "may be a dead letter")
+			})
+		})
+	}
 }

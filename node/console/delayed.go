@@ -83,6 +83,11 @@ func (v *visit) endDelay() error {
 		return err
 	}
 
+	// Unlike a resolved dead letter, a resolved delayed event may have failed.
+	if result.Status == "resolved" {
+		result.Status = apitype.NotPending
+	}
+
 	n := outcomeOf(v.Param("channel"), result)
 	if result.Status == "delivered" && v.Param("batched") != "" {
 		n.Text = sentences(n.Text, "Any other events in its batch went with it.")

@@ -42,7 +42,10 @@ func outcomeOf(channel string, result apitype.ActionStatus) notice {
 		n.Title = "It is too late to cancel the event, so it may still arrive"
 	case "not_found":
 		n.Title = "No such dead letter was found, so this request changed nothing"
-	case "resolved", apitype.NotPending:
+	case apitype.NotPending:
+		n.Title = subject + " is no longer pending, so this request changed nothing"
+		n.Text = "It was delivered, filtered or discarded, or it may be a dead letter, which a replay can still send."
+	case "resolved":
 		return notice{Tone: "warn", Title: subject + " was already delivered or discarded, so this request changed nothing"}
 	default:
 		n.Title = "This action may or may not have succeeded"
