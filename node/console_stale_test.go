@@ -104,3 +104,27 @@ func TestALateActionOnADelayedEventDoesNotCallADeadLetterFinished(t *testing.T) 
 		})
 	}
 }
+
+func TestARetryResendsNoMoreParkedEventsThanWereConfirmed(t *testing.T) {
+	withIncident(t, "key", func(t *testing.T, in *incident) {
+		const page = "emitter?channel=orders&name=billing"
+		s := browserAt(in.running)
+		in.rejectRefunds("no such order")
+		in.send(1, "order.refunded")
+		time.Sleep(30 * time.Second)
+		retryOne := s.formOn(page, "do=retry")
+
+		in.send(2, "order.refunded")
+		time.Sleep(30 * time.Second)
+		in.fix()
+
+		after := s.confirm(retryOne)
+		time.Sleep(5 * time.Second)
+		require.EqualValues(t, 3, in.billing().Parked)
+		require.Contains(t, after, "A retry would resend 3 parked events")
+
+		s.confirm(s.formOn(page, "do=retry"))
+		time.Sleep(5 * time.Second)
+		require.EqualValues(t, 3, in.billing().Delivered)
+	})
+}

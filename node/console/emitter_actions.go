@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -115,7 +116,7 @@ func (v *visit) retryAction(e apitype.Emitter) action {
 	if parked := e.Ledger.Parked; parked > 0 {
 		a.Label += "…"
 		a.Confirm = "Resend " + humanize.Count(parked, "parked event")
-		a.URL += "&confirmed=1"
+		a.URL += fmt.Sprint("&confirmed=", parked)
 	} else if a.Denied == "" && !e.AwaitsRetry() {
 		a.Denied = "No event is waiting for a retry."
 		a.Instead = lettersLink(e)
@@ -281,7 +282,8 @@ func (v *visit) retryEmitter(channel, name string) (notice, error) {
 	}
 
 	// Events may have been parked since the page was shown. A caller without the role goes on to be rejected and audited.
-	if parked := before.Ledger.Parked; parked > 0 && v.Param("confirmed") == "" && v.Caller.Has("operator", channel) {
+	confirmed, _ := strconv.ParseUint(v.Param("confirmed"), 10, 64) // 0 if the page had no parked event
+	if parked := before.Ledger.Parked; parked > confirmed && v.Caller.Has("operator", channel) {
 		return notice{
 			Title: "Nothing was retried",
 			Tone:  "warn",
