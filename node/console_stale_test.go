@@ -128,3 +128,23 @@ func TestARetryResendsNoMoreParkedEventsThanWereConfirmed(t *testing.T) {
 		require.EqualValues(t, 3, in.billing().Delivered)
 	})
 }
+
+func TestAMoveSaysThatItTakesLaterArrivalsToo(t *testing.T) {
+	withIncident(t, "none", func(t *testing.T, in *incident) {
+		const page = "emitter?channel=orders&name=work"
+		const withQueue = `{"semantics":"at-least-once","order":"none","emitters":[{"name":"work","kind":"queue","queue":{"name":%q}}]}`
+		ask[apitype.Applied](in.running, "PUT /v1/channels/orders", fmt.Sprintf(withQueue, "from"))
+		ask[apitype.Applied](in.running, "PUT /v1/channels/other", fmt.Sprintf(withQueue, "to"))
+		s := browserAt(in.running)
+		in.send(1, "order.created")
+		before, move := s.visit(page, nil).html, s.formOn(page, "do=move")
+
+		in.send(4, "order.created")
+		s.visit(move, url.Values{"to": {"to"}, "reason": {"test"}})
+		time.Sleep(10 * time.Second)
+
+		require.EqualValues(t, 5, ask[apitype.Emitter](in.running, "GET /v1/emitters/other/work", "").Ledger.Pending)
+		require.NotContains(t, before, "up to 1 event")
+		require.Contains(t, before, "Move all waiting events (1 so far)")
+	})
+}

@@ -135,7 +135,7 @@ func lettersLink(e apitype.Emitter) choice {
 
 func (v *visit) moveAction(state channelState, e apitype.Emitter) action {
 	a := v.emitterAction("move", e.Channel, e.Name)
-	a.Confirm = "Move up to " + humanize.Count(e.Ledger.Pending, "event")
+	a.Confirm = "Move all waiting events (" + humanize.Number(e.Ledger.Pending) + " so far)"
 	if e.Ledger.Pending == 0 {
 		a.deny("The queue is empty.")
 	}

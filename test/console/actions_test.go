@@ -112,7 +112,7 @@ func (s *story) moveQueue(t *testing.T) {
 	b.press("#actions", "Move…")
 	b.fill("details[open] [name=to]", "fresh")
 	b.fill("details[open] [name=reason]", "a reason from the browser")
-	b.click("details[open] form", "Move up to 3 events")
+	b.click("details[open] form", "Move all waiting events (3 so far)")
 	b.comesToShow("The move is done: 3 of 3 events moved")
 	b.shows("sent to fresh")
 	b.open(s.home + "emitter?channel=tasks&name=fresh")
