@@ -77,9 +77,17 @@ func (s ParsedSearch) Reading() string {
 	return "The search was read as " + strings.Join(s.meanings, " and ") + "."
 }
 
-// WithoutChannel returns the text without its channel:NAME.
+// WithoutChannel returns the text without its channel:NAME. It returns the whole text if the rest would be read differently, as
+// in "order=1 and channel:shop", where the value would extend to the "and".
 func (s ParsedSearch) WithoutChannel() string {
-	return strings.TrimSpace(s.text[:s.channelTerm.from] + s.text[s.channelTerm.to:])
+	rest := strings.TrimSpace(s.text[:s.channelTerm.from] + s.text[s.channelTerm.to:])
+
+	before, _ := ParseSearch(s.text, SearchOptions{}) // It has been parsed before.
+	after, err := ParseSearch(rest, SearchOptions{})
+	if err != nil || after.SearchOptions != before.SearchOptions {
+		return s.text
+	}
+	return rest
 }
 
 // WithFieldPath returns the text with another path in the condition that has set Field.

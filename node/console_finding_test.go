@@ -3,6 +3,7 @@ package node
 import (
 	"fmt"
 	"net/url"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -37,5 +38,25 @@ func TestASearchWithAWordDoesNotDenyAFieldThatOtherEventsHave(t *testing.T) {
 
 		page := in.page("GET", "events?channel=orders&q="+url.QueryEscape("Ann cents>1"))
 		require.Contains(t, page, "No event matches")
+	})
+}
+
+func TestNamingTheChannelInASearchLeavesItsOtherTermsAsTheyAre(t *testing.T) {
+	withIncident(t, "none", func(t *testing.T, in *incident) {
+		s := browserAt(in.running)
+		var links []string
+		for _, data := range []string{`{"n":1,"note":"salt and pepper"}`, `{"n":1,"note":"salt"}`} {
+			sent := ask[apitype.SendResult](in.running, "POST /v1/channels/orders/events?detail=1", data)
+			links = append(links, "position="+url.QueryEscape(sent.Events[0].Position.String()))
+		}
+
+		for _, text := range []string{"channel:orders n=1", "channel:orders and n=1", "n=1 and channel:orders", "n=1, channel:orders", "n=1 channel:orders salt"} {
+			found := s.visit("find?q="+url.QueryEscape(text), nil).html
+			for _, link := range links {
+				if !strings.Contains(found, link) {
+					t.Errorf("%s does not find the event at %s", text, link)
+				}
+			}
+		}
 	})
 }
