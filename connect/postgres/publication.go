@@ -13,7 +13,7 @@ import (
 	"penstock/plugin"
 )
 
-// maxMembers bounds the size of the members in a checkpoint to 24 KB, and that of the tables' names to 15 KB.
+// maxMembers bounds the size of the members in a checkpoint to 24 KB, and that of the tables' names to 18 KB.
 const maxMembers = 1000
 
 type publication struct {

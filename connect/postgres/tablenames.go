@@ -17,18 +17,19 @@ import (
 // tableNames has one entry for each of up to maxMembers names. It stores hashes, because the names might not fit in a
 // checkpoint. Numbers are big-endian.
 //
-//	| hash of the name: 6 bytes | OID of the table: 4 bytes | 1 if the table was published, or else 0: 1 byte |
+//	| hash of the name: 6 bytes | OID of the table: 4 bytes | end of its schema's OID: 2 bytes | 1 if the table was published, or else 0: 1 byte |
 type tableNames []byte
 
 const (
 	nameHashBytes  = 6
-	namedTableSize = nameHashBytes + 4 + 1
+	namedTableSize = nameHashBytes + 4 + 2 + 1
 )
 
 // namedTable says that a name belongs, or last belonged, to a table.
 type namedTable struct {
 	Name      int64 // the hash
 	OID       uint32
+	Schema    uint16 // the low bits of its OID
 	Published bool
 }
 
@@ -39,6 +40,7 @@ func (n tableNames) decode() (all []namedTable) {
 		all = append(all, namedTable{
 			Name:      int64(binary.BigEndian.Uint64(hash[:])),
 			OID:       binary.BigEndian.Uint32(n[nameHashBytes:]),
+			Schema:    binary.BigEndian.Uint16(n[nameHashBytes+4:]),
 			Published: n[namedTableSize-1] == 1,
 		})
 	}
@@ -49,6 +51,7 @@ func encodeTableNames(all []namedTable) (n tableNames) {
 	for _, t := range all {
 		hash := binary.BigEndian.AppendUint64(nil, uint64(t.Name))
 		n = binary.BigEndian.AppendUint32(append(n, hash[len(hash)-nameHashBytes:]...), t.OID)
+		n = binary.BigEndian.AppendUint16(n, t.Schema)
 		if t.Published {
 			n = append(n, 1)
 		} else {
@@ -62,10 +65,13 @@ func encodeTableNames(all []namedTable) (n tableNames) {
 // and schemas of the publication $1. It avoids pg_publication_tables, which waits for the tables' locks on newer servers.
 //
 // A table's row type is renamed and moved along with it. So if the row of that type is as old as the dependency that was
-// written with it, the table has always had its name. User tables have OIDs from 16384.
-const selectNameHolders = `SELECT name, c.oid, published,
+// written with it, the table was never renamed. Its schema may have been, unless the schema's row is older than the row of the
+// type. User tables have OIDs from 16384.
+const selectNameHolders = `SELECT name, c.oid, n.oid::bigint & 65535, published,
 		EXISTS (SELECT FROM pg_type t JOIN pg_depend d ON classid = 'pg_type'::regclass AND objid = t.oid AND refobjid = c.oid
-			WHERE t.oid = c.reltype AND t.xmin = d.xmin AND t.cmin = d.cmin)
+			WHERE t.oid = c.reltype AND t.xmin = d.xmin AND t.cmin = d.cmin),
+		n.oid = ANY ($2::oid[]) OR NOT EXISTS (SELECT FROM pg_type t WHERE t.oid = c.reltype
+			AND (age(n.xmin), t.cmin::text::bigint) > (age(t.xmin), n.cmin::text::bigint))
 	FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace, LATERAL (SELECT
 		hashtextextended(format('%I.%I', nspname, relname) COLLATE "C", 0) & x'FFFFFFFFFFFF'::bigint AS name,
 		relpersistence = 'p' AND ((SELECT puballtables FROM pg_publication WHERE pubname = $1) IS TRUE
@@ -79,6 +85,8 @@ const selectNameHolders = `SELECT name, c.oid, published,
 type nameHolder struct {
 	namedTable
 	NeverRenamed bool
+	// MayPredateSchema means that the table may be older than its schema's name, or than the schema's entry in the publication.
+	MayPredateSchema bool
 }
 
 // nameHolders returns the tables that are published or have one of the known names. entries are the OIDs of the
@@ -111,6 +119,9 @@ func (h nameHolder) replaces(earlier namedTable, entries []uint32) bool {
 	}
 	if !h.Published {
 		return earlier.Published
+	}
+	if h.Schema != earlier.Schema && h.MayPredateSchema {
+		return true
 	}
 
 	// A table that was created in a published schema or parent has been in the stream since its first row. Only a copy

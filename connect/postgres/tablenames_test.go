@@ -29,6 +29,11 @@ const (
 	recreate = `DROP TABLE s.t; CREATE TABLE s.t (n int PRIMARY KEY);`
 	withdraw = `ALTER PUBLICATION p DROP TABLE s.t;`
 	publish  = `ALTER PUBLICATION p ADD TABLE s.t;`
+
+	buildStaging = `CREATE TABLE staging.t (n int PRIMARY KEY);`
+	swapSchemas  = `ALTER TABLE s.clock SET SCHEMA staging;
+		ALTER SCHEMA s RENAME TO x; ALTER SCHEMA staging RENAME TO s; ALTER SCHEMA x RENAME TO staging;`
+	recreateSchema = `DROP SCHEMA s CASCADE; CREATE SCHEMA s; CREATE TABLE s.t (n int PRIMARY KEY); CREATE TABLE s.clock (n int);`
 )
 
 // begin starts a source, and runs all steps but the last while it reads.
@@ -67,8 +72,11 @@ func TestATableThatTakesAPublishedNameIsAGap(t *testing.T) {
 		"a recreation":               {byTable, []string{recreate}},
 		"a swap among all tables":    {byAll, []string{`BEGIN;` + buildNew + swap + `COMMIT`}},
 		"a move from another schema": {bySchema, []string{`CREATE TABLE staging.t (n int); DROP TABLE s.t; ALTER TABLE staging.t SET SCHEMA s`}},
-		"a swap of schemas": {byTable, []string{`CREATE TABLE staging.t (n int); ALTER TABLE s.clock SET SCHEMA staging;
-			ALTER SCHEMA s RENAME TO x; ALTER SCHEMA staging RENAME TO s; ALTER SCHEMA x RENAME TO staging`}},
+
+		"a swap of schemas":                  {byTable, []string{buildStaging + swapSchemas}},
+		"a swap of schemas among all tables": {byAll, []string{buildStaging + swapSchemas}},
+		"a swap of schemas that publishes":   {bySchema, []string{buildStaging, swapSchemas + `ALTER PUBLICATION p SET TABLES IN SCHEMA s`}},
+		"a schema that is published again":   {bySchema, []string{recreateSchema + `ALTER PUBLICATION p ADD TABLES IN SCHEMA s`}},
 	}
 
 	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
@@ -95,6 +103,9 @@ func TestAMigrationThatHidesNoChangeIsNoGap(t *testing.T) {
 		"the name in another schema":    {byTable, []string{`CREATE TABLE staging.t (n int)`}},
 		"a recreation in its schema":    {bySchema, []string{recreate}},
 		"a recreation among all tables": {byAll, []string{`BEGIN;` + recreate + `COMMIT`}},
+
+		"a recreation before a grant":         {bySchema, []string{recreate + `GRANT USAGE ON SCHEMA s TO app`}},
+		"a recreated schema among all tables": {byAll, []string{`BEGIN;` + recreateSchema + `COMMIT`}},
 	}
 
 	onEachVersion(t, func(t *testing.T, db *pgtest.Server) {
