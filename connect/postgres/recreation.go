@@ -47,13 +47,16 @@ func (g *recreationGuard) passed() bool { return g.done }
 
 // pass marks the table. It returns a rejection if the name has had another table, and the target has rows.
 func (g *recreationGuard) pass(ctx context.Context, conn *pgconn.PgConn) error {
-	earlier := conn.ExecParams(ctx, `SELECT FROM `+g.marks.table+` WHERE emitter = $1::uuid AND job = convert_to($2, 'UTF8') LIMIT 1`,
-		textArgs(g.marks.emitter, g.job), nil, nil, nil).Read()
+	sql, args := insertMark(g.marks), textArgs(g.marks.emitter, g.job, g.table.oid)
+
+	// An emitter that has no mark for the name goes by those of the others, because a restored cluster or a renamed emitter
+	// continues the same copy.
+	earlier := conn.ExecParams(ctx, `SELECT FROM `+g.marks.table+` JOIN `+g.marks.owners+` USING (emitter) WHERE job = convert_to($2, 'UTF8')
+		HAVING bool_or(emitter = $1::uuid) OR bool_and(seq <> $3::bigint)`, args, nil, nil, nil).Read()
 	if earlier.Err != nil {
 		return fmt.Errorf("look for an earlier table %s: %w", g.table.name, earlier.Err)
 	}
 
-	sql, args := insertMark(g.marks), textArgs(g.marks.emitter, g.job, g.table.oid)
 	if len(earlier.Rows) > 0 {
 		sql, args = selectRowIfUnmarked(g.marks, g.target), append(args, []byte(g.target))
 	}

@@ -9,6 +9,7 @@ import (
 	"penstock/connect/internal/pgtest"
 	"penstock/connect/internal/suite"
 	"penstock/connect/internal/systems"
+	"penstock/plugin"
 )
 
 func TestACopyKeepsNoRowsOfADroppedTableUnderItsSuccessor(t *testing.T) {
@@ -48,4 +49,31 @@ func TestACopyKeepsNoRowsOfADroppedTableUnderItsSuccessor(t *testing.T) {
 		require.Equal(t, "delivered", suite.Deliver(t, sink, h.since(5)))
 		require.Equal(t, "3 4 5", db.SQL(copied))
 	})
+}
+
+func TestARenamedEmitterKeepsNoRowsOfADroppedTable(t *testing.T) {
+	systems.Only(t)
+	t.Parallel()
+	db := pgtest.New(t)
+	db.SQL(`CREATE SCHEMA s; CREATE TABLE s.t (n int PRIMARY KEY); INSERT INTO s.t VALUES (1); CREATE TABLE copy (n int PRIMARY KEY);
+		RESET ROLE; CREATE PUBLICATION p FOR TABLES IN SCHEMA s`)
+	emitter := func(name string) plugin.Sink {
+		in := suite.Instance(t, pgtest.Config(db.Addr).With(suite.Map{"apply": suite.Map{"s.t": "copy"}}))
+		in.Name = name
+		return suite.OpenSink(t, Sink{}, in)
+	}
+
+	h := newHost(t, db, withSnapshot("p"))
+	h.finishSnapshot()
+	require.Equal(t, "delivered", suite.Deliver(t, emitter("first"), h.since(0)))
+
+	db.SQL(recreate + `INSERT INTO s.t VALUES (2)`)
+	h.take(2)
+	require.Equal(t, "permanent", suite.Deliver(t, emitter("second"), h.since(1)))
+	db.SQL(`TRUNCATE copy`)
+	require.Equal(t, "delivered", suite.Deliver(t, emitter("second"), h.since(1)))
+
+	db.SQL(`INSERT INTO s.t VALUES (3)`)
+	h.take(3)
+	require.Equal(t, "delivered", suite.Deliver(t, emitter("third"), h.since(2)), "the copy has passed the recreation already")
 }
