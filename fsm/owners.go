@@ -169,8 +169,14 @@ func (s *state) timePause(e *emitter) {
 		e.pausedAt = s.stamp
 	case !stopped && e.pausedAt != 0:
 		for _, t := range e.retries {
+			// Level 1 counts a queue's excused receives here too.
+			var excused uint32
+			if s.feature >= secondLevel {
+				excused = t.Excused
+			}
+
 			// This budget has ended, and a credit would give the batch another attempt after every pause.
-			if e.exhausted(t) {
+			if e.exhausted(t, excused) {
 				continue
 			}
 			t.Paused += max(0, s.stamp-max(e.pausedAt, t.FirstFailed))

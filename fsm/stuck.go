@@ -38,12 +38,12 @@ func (e *emitter) stuckState(t *retry) string {
 }
 
 // exhausted reports whether t is parked and has had its last automatic attempt, without having been rejected. The owner holds
-// the batch by the same rule (emit/held.go).
-func (e *emitter) exhausted(t *retry) bool {
+// the batch by the same rule (emit/held.go). excused is the number of its attempts that don't count.
+func (e *emitter) exhausted(t *retry, excused uint32) bool {
 	if e.stuckState(t) != StateParked || delivery.RejectedForGood(t.Class, t.Cause) {
 		return false
 	}
-	return e.spec.ParkedExhausted(t.Attempts-t.Excused, spec.Duration(t.LastFailed-t.FirstFailed-t.Paused), t.Cause)
+	return e.spec.ParkedExhausted(t.Attempts-excused, spec.Duration(t.LastFailed-t.FirstFailed-t.Paused), t.Cause)
 }
 
 // stuckLetter describes the batch that contains seq, if it is stuck.
@@ -67,7 +67,7 @@ func (e *emitter) stuckLetter(seq uint64) (FailedDelivery, bool) {
 		Attempts:    t.Attempts,
 		Cause:       t.Cause,
 		Rejected:    delivery.RejectedForGood(t.Class, t.Cause),
-		Exhausted:   e.exhausted(t),
+		Exhausted:   e.exhausted(t, t.Excused),
 		MaxRetries:  e.spec.DeadLetter.MaxRetries,
 		Reason:      t.Reason,
 		At:          t.LastFailed,

@@ -145,3 +145,31 @@ func TestAPageOfParkedBatchesCostsNoMoreWhenManyAreParked(t *testing.T) {
 	}
 	require.LessOrEqual(t, allocations(500), allocations(4))
 }
+
+// A queue's excused receives are as old as level 1, where they count towards the attempts that exhaust a parked batch. Nodes of 0.3.0
+// therefore credit it no pause if the operator raises max_attempts only above its other receives.
+func TestExcusedAttemptsEarnAParkedBatchTheCreditOfAPauseOnlyFromLevel2(t *testing.T) {
+	for level, want := range map[uint64]int64{firstLevel: 0, secondLevel: 10 * second} {
+		r := newHarness(t)
+		r.apply(command.Feature{Level: level})
+		queue := spec.Emitter{Name: "work", Kind: spec.KindQueue, Queue: &spec.Queue{Name: "work"}, Retry: spec.Retry{MaxAttempts: 2}}
+		c := channelOf("c", queue)
+		c.Order = spec.OrderTotal
+		r.putChannel(c)
+		sent := r.send("c", "a")
+		e := r.assignOwner(r.emitter("c", 0))
+
+		wait := command.Wait{Head: positions(sent.Index, 0, 1)[0], Parked: true, Excused: 2}
+		r.report(e, command.Outcome{First: 1, Last: 1, Kind: delivery.Failed, Attempts: 4, At: r.stamp, Class: delivery.ClassTransient, Wait: wait})
+		require.Len(t, r.m.DeadLetters("", "", StateParked), 1)
+
+		r.apply(command.EmitterPause{EmitterRef: e.EmitterRef, Paused: true})
+		c.Emitters[0].Retry.MaxAttempts = 3
+		r.putChannel(c)
+		r.stamp += 10 * second
+		r.apply(command.EmitterPause{EmitterRef: e.EmitterRef})
+
+		got, _ := r.m.Retry(e.EmitterRef, 1)
+		require.Equal(t, want, got.Paused, "at level %d", level)
+	}
+}
