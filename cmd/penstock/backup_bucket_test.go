@@ -111,7 +111,7 @@ func newChainBucket(t *testing.T) chainBucket {
 
 func TestChannelRestoreToAChosenMomentRefusesABucketWithForeignObjects(t *testing.T) {
 	b := newChainBucket(t)
-	node := newFake(t, map[string]string{"GET /v1/cluster": `{}`})
+	node := newFake(t, map[string]string{"GET /v1/cluster": `{"feature_level": 1}`})
 	restore := func() (int, string) {
 		args := []string{"channel", "restore", "orders", "--dry-run", "--before-index", "1000000", "--directory", t.TempDir()}
 		code, _, errs := cli(t, node, "", append(args, b.flags...)...)

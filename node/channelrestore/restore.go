@@ -87,7 +87,7 @@ func (r *Restore) Run(ctx context.Context, request chain.Request) (*Report, erro
 	}
 
 	r.awaitBackup(ctx, cluster.StateHash.Index)
-	report, err := r.restore(ctx, request, deletion)
+	report, err := r.restore(ctx, request, deletion, cluster.FeatureLevel)
 	if err != nil && !r.DryRun {
 		r.release(ctx)
 	}
@@ -115,7 +115,7 @@ func (r *Restore) awaitBackup(ctx context.Context, index uint64) {
 	}
 }
 
-func (r *Restore) restore(ctx context.Context, request chain.Request, deletion *salvage.Deletion) (*Report, error) {
+func (r *Restore) restore(ctx context.Context, request chain.Request, deletion *salvage.Deletion, clusterLevel uint64) (*Report, error) {
 	var old *salvage.Channel
 	err := r.Fetch(ctx, request, func(fetched *chain.Fetched, in io.Reader) (err error) {
 		// The channel goes live at once, so a forged one would receive real events. A backup that contains this
@@ -131,6 +131,12 @@ func (r *Restore) restore(ctx context.Context, request chain.Request, deletion *
 		return nil, err
 	}
 	defer old.Close()
+
+	// An older node would misread the spec, and ignore the marks on the copies, such as that a filter has yet to judge one.
+	if level := old.FeatureLevel(); level > clusterLevel {
+		return nil, fmt.Errorf("the backup has feature level %d, but the cluster is at level %d; finish its upgrade, and run this command again",
+			level, clusterLevel)
+	}
 
 	// Read everything once before the first copy, so that a fault in the backup cannot stop the restore halfway.
 	report, err := r.survey(ctx, old)

@@ -91,6 +91,13 @@ func TestAnInterruptedRestoreReleasesOnlyAnExistingChannelWithoutCopies(t *testi
 	}
 }
 
-type silentTerminal struct{ Terminal }
+type silentTerminal struct{}
 
 func (silentTerminal) Notef(string, ...any) {}
+func (silentTerminal) Warn([]string)        {}
+func (silentTerminal) NewBar() Bar          { return silentBar{} }
+
+type silentBar struct{}
+
+func (silentBar) Show(uint64, uint64, string) {}
+func (silentBar) End()                        {}

@@ -161,6 +161,9 @@ func (c *Channel) Moment() (index uint64, at time.Time) {
 	return index, c.machine.Calendar().Time(c.machine.Stamp())
 }
 
+// FeatureLevel returns the level of the cluster that wrote the backup, as of its moment.
+func (c *Channel) FeatureLevel() uint64 { return c.machine.Feature() }
+
 // RestoreID is the same for every run that reads the same state.
 func (c *Channel) RestoreID() string {
 	_, state, _ := c.machine.StateHash()
