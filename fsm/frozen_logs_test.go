@@ -21,6 +21,7 @@ var frozenLogs = []struct {
 }{
 	{"testdata/format/v1/logs.json.gz", firstLevel},
 	{"testdata/format/v1/logs-of-every-command.json.gz", firstLevel},
+	{"testdata/format/v1/logs-of-level-2.json.gz", secondLevel},
 }
 
 // frozenEntry is an entry of a log, and what the release that wrote it has made of it.
