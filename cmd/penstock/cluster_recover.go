@@ -23,8 +23,8 @@ func (a *app) clusterRecoverCommand() *cobra.Command {
 		Use:   "recover --config FILE",
 		Short: "Make a stopped node the only voter, after a majority is permanently lost or rolled back",
 		Long: `Rebuild a cluster from the data directory of one stopped node. Use this only if a majority of the voters'
-disks is permanently lost or was rolled back. Without --yes, the command only prints its plan and the possible losses.
-Pass the configuration and flags of that node's "penstock server".
+disks is permanently lost or was rolled back. Without --yes, the command only prints its plan and the possible losses,
+and exits with 1. Pass the configuration and flags of that node's "penstock server".
 
 Run it on the survivor with the longest log (compare "log LAST"). Then set cluster.seeds to this node and start it.
 The cluster gets a new id, so the other nodes must join again, with new ids and empty data directories.
