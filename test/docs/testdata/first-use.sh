@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2016
 # What a new user does between the production checklist and the rehearsal of a restore: a producer, Slack, a queue, a delay and
 # the rotation of a token. start_test.go defines copy_shared and responds, and replaces the addresses.
 
