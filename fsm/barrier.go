@@ -226,6 +226,15 @@ func (m *Machine) SerialUpTo(ref delivery.EmitterRef) (last uint64) {
 	return last
 }
 
+// OrderKeyFor returns the order key under which e sends the event seq. That is stored, the key in its envelope, unless the event
+// needs SerialKey.
+func (m *Machine) OrderKeyFor(e *EmitterInfo, seq, stored uint64) uint64 {
+	if stored == 0 && e.Order == spec.OrderKey && seq <= m.SerialUpTo(e.EmitterRef) {
+		return SerialKey
+	}
+	return stored
+}
+
 // appendBarriers appends | count n | { after n, awaited n, serial b } |.
 func appendBarriers(dst []byte, all []barrier) []byte {
 	dst = wire.AppendUint(dst, uint64(len(all)))

@@ -134,6 +134,9 @@ func TestAnEventFromATotalOrderStillParksAfterTheChangeToKeys(t *testing.T) {
 				require.Empty(t, h.got("p0"))
 				require.EqualValues(t, 1, h.ledger("c")[0].Parked)
 
+				parked := ask[apitype.DeadLetterPage](h.nodes[0], "GET /v1/dlq?channel=c&state=parked", "").DeadLetters[0]
+				require.Regexp(t, "its key (is|stays) parked", h.explain(parked.Position.String()).Next)
+
 				h.respond(nil)
 				h.apply(byWho, h.hook("hook"))
 				h.replay(apitype.JobRequest{})

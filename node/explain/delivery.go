@@ -239,7 +239,8 @@ func (s *Service) explainRetry(f found, em fsm.EmitterInfo, run fsm.Batch, r fsm
 	}
 
 	// Any event of a batch may have a key, so assume that one with several events is bound to a lane.
-	bound := em.Order == spec.OrderTotal || (em.Order == spec.OrderKey && (f.event.OrderKey() != "" || run.First != run.Last))
+	hasKey := s.machine.OrderKeyFor(&em, f.seq, event.KeyHashOf(f.event.OrderKey())) != 0
+	bound := em.Order == spec.OrderTotal || (em.Order == spec.OrderKey && (hasKey || run.First != run.Last))
 	next := emit.Next(em.Spec.Retry, emit.Seed(em.EmitterRef, run.First), tried, bound && em.OnKeyFailure == "park", time.Duration(r.RetryAfter))
 	if delivery.RejectedForGood(r.Class, r.Cause) {
 		explainRejected(next.Parked, d)

@@ -68,7 +68,7 @@ func (s *Service) explainRecord(ctx context.Context, q Query, letter fsm.FailedD
 func (s *Service) explainWaiting(ctx context.Context, q Query, f found, em fsm.EmitterInfo, d *apitype.Delivery) {
 	var orderKey uint64
 	if it, err := s.reader.At(f.channel.Index, f.pos); err == nil {
-		orderKey = it.Request.Envelope(it.I).OrderKey
+		orderKey = s.machine.OrderKeyFor(&em, f.seq, it.Request.Envelope(it.I).OrderKey)
 	}
 
 	w, err := s.pending.Inspect(ctx, em.Owner, em.EmitterRef, f.seq, orderKey)

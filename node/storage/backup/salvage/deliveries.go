@@ -111,7 +111,8 @@ func (c *Channel) fateOf(d *Delivery, s *selector) (Fate, error) {
 	alone := fsm.Batch{First: d.seq, Last: d.seq}
 	_, failedVerdicts := c.machine.Excluded(e.EmitterRef, alone)
 	failed := len(failedVerdicts) > 0
-	holdsKey := e.Parking.Holds(alone, d.seq, d.item.Request.Envelope(d.item.I).OrderKey)
+	orderKey := c.machine.OrderKeyFor(e, d.seq, d.item.Request.Envelope(d.item.I).OrderKey)
+	holdsKey := e.Parking.Holds(alone, d.seq, orderKey)
 	if failed && !holdsKey {
 		return Poison, nil
 	}

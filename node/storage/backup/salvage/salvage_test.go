@@ -220,6 +220,15 @@ func TestSalvageRestoresAnEventWhoseFilterFailsIfItHoldsItsKey(t *testing.T) {
 	}
 }
 
+func TestSalvageRestoresAnEventFromATotalOrderWhoseFilterFailsAfterTheChangeToKeys(t *testing.T) {
+	failing := hook("e", `, "filter": "1 / (size(event.id) - 1) > 0"`)
+	h := newHistory(t, `{"order": "total", "emitters": [`+failing+`]}`)
+	h.commit(command.Feature{Level: fsm.FeatureLevel}, h.request("a", "long"))
+	h.put(`{"order": "key", "key_from": ["/id"], "emitters": [` + failing + `]}`)
+
+	require.Equal(t, map[Fate][]string{Restored: {"e/a", "e/long"}}, h.fates())
+}
+
 func TestSalvageKeepsTheOrderOfABacklogThatSpansAChange(t *testing.T) {
 	const byID, bySource = `"order": "key", "key_from": ["/id"]`, `"order": "key", "key_from": ["/source"]`
 	queue := `{"name": "q", "kind": "queue", "queue": {"name": "q.fifo"}}`
