@@ -39,5 +39,11 @@ func TestAListSaysThatItLacksTheDelayedEventsBehindABacklog(t *testing.T) {
 		require.Len(t, page.Events, 1)
 		require.Len(t, page.Warnings, 1)
 		require.Contains(t, page.Warnings[0], "c/w")
+
+		console := browserAt(q.nodes[0])
+		console.visit("login", map[string][]string{"token": {q.nodes[0].token}})
+		shown := console.visit("emitter?channel=c&name=w", nil).html
+		require.Contains(t, shown, "Next delayed events")
+		require.Contains(t, shown, "The list of delayed events may be incomplete")
 	})
 }

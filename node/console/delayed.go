@@ -21,7 +21,10 @@ func (v *visit) nextDelayed(state channelState, e apitype.Emitter) (rows []delay
 		return nil
 	}
 
-	next, err := v.api.Delayed(v.ctx, e.Channel, client.DelayedFilter{Emitter: e.Name, Limit: shownDelayed})
+	noteGap := func([]string) {
+		v.Gaps = append(v.Gaps, "The list of delayed events may be incomplete, because the emitter hasn’t read all of its backlog yet.")
+	}
+	next, err := v.api.Delayed(v.ctx, e.Channel, client.DelayedFilter{Emitter: e.Name, Limit: shownDelayed, OnWarnings: noteGap})
 	if !v.loaded("The delayed events", err) {
 		return nil
 	}
