@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"net/http"
 
-	"penstock/plugin/signin/awsguard"
-
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
 	"github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/credentials/endpointcreds"
 	"github.com/aws/smithy-go/logging"
+
+	"penstock/plugin/signin/awsguard"
 )
 
 // idleConnections is more than the number of requests that any client sends at once.
