@@ -220,6 +220,10 @@ func (c *Cluster) listen() error {
 	return nil
 }
 
+// CaughtUp reports whether the node has applied everything that was committed before it started. Unlike Status.Ready, it
+// stays true when the leader is lost.
+func (c *Cluster) CaughtUp() bool { return c.caughtUp.Load() }
+
 // catchUp marks the node ready once it has applied everything that was committed before it started. The node's own disk
 // cannot tell how much that is, so it makes a linearizable read, which asks the leader.
 func (c *Cluster) catchUp(ctx context.Context) {

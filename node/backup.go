@@ -83,7 +83,7 @@ func (n *Node) runUploader(ctx context.Context) {
 // finishBackup uploads the rest of the log during a drain. It fails if the bucket lacks entries that no other node will upload.
 func (n *Node) finishBackup(ctx context.Context, wasLeader bool) error {
 	uploader := n.uploader.Load()
-	if uploader == nil {
+	if uploader == nil || n.wasRemoved {
 		return nil
 	}
 
@@ -120,8 +120,8 @@ func (n *Node) flushBackup(ctx context.Context, uploader *chain.Uploader, wasLea
 	}
 
 	// After a crash, a node applies its latest entries again only once a leader has confirmed them.
-	if s := n.cluster.Status(); !s.Ready && n.cluster.Leader() == "" {
-		return uploader.CheckUnapplied(s.LastIndex)
+	if !n.storage.CleanStart && !n.cluster.CaughtUp() && n.cluster.Leader() == "" {
+		return uploader.CheckUnapplied(n.cluster.Status().LastIndex)
 	}
 	return nil
 }

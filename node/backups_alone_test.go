@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"penstock/cluster/datadir"
 	"penstock/internal/spec"
 	"penstock/internal/testkit/bubble"
 	"penstock/node/config"
@@ -43,5 +44,49 @@ func TestAKilledNodeThatFindsNoLeaderDoesNotStopCleanWithUnsavedEvents(t *testin
 		time.Sleep(time.Minute)
 		alone.stop()
 		require.ErrorContains(t, alone.wait(), backupIncomplete)
+	})
+}
+
+func TestANodeThatHasStoppedCleanDoesSoAgainWithoutALeader(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		store := newMemoryBucket()
+		nodes := startThreeBackedUp(t, store, func(int, *config.Config) {})
+		nodes[0].sendSaved(1, "saved")
+
+		// Nodes that stop together keep handovers in their logs that were never committed.
+		for _, e := range nodes {
+			e.stop()
+		}
+		for _, e := range nodes {
+			require.NoError(t, e.wait())
+		}
+
+		for _, e := range nodes {
+			alone := runOnBuckets(t, e.cfg, store, nil)
+			time.Sleep(time.Minute)
+			alone.stop()
+			require.NoError(t, alone.wait())
+		}
+	})
+}
+
+func TestARemovedNodeLeavesTheBackupToTheMembers(t *testing.T) {
+	t.Parallel()
+	bubble.Test(t, func(t *testing.T) {
+		store := newMemoryBucket()
+		nodes := startThreeBackedUp(t, store, func(_ int, cfg *config.Config) { cfg.Backup.LogEvery = spec.Duration(time.Minute) })
+		nodes[0].sendSaved(1, "begins an interval")
+		nodes[0].post("/v1/channels/orders/events", `"unsaved"`+"\n")
+		store.inject(hanging)
+		defer store.inject(nil)
+
+		nodes[2].end()
+		ask[map[string]any](nodes[0].running, "DELETE /v1/cluster/members/n3?force=1", "")
+		removed := runOnBuckets(t, nodes[2].cfg, store, nil)
+
+		require.Equal(t, datadir.ExitRemoved, ExitCode(removed.wait()))
+		require.Contains(t, removed.log.String(), "this node was removed")
+		require.NotContains(t, removed.log.String(), "keep this node's disk")
 	})
 }

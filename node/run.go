@@ -202,6 +202,7 @@ func (n *Node) serve(ctx context.Context, sqs net.Listener) error {
 		return errors.Join(fmt.Errorf("serve HTTP: %w", err), n.drain(servers, stop, done))
 	case err := <-n.removed:
 		n.log.Warn("this node was removed; draining and stopping", "error", err)
+		n.wasRemoved = true
 		if err := n.drain(servers, stop, done); err != nil {
 			n.log.Warn("cannot drain the removed node", "error", err)
 		}
