@@ -83,7 +83,7 @@ func checkBinary(t *testing.T, path string) {
 	require.NotEmpty(t, info.Deps)
 	sbom := read(t, path+".cdx.json")
 	for _, module := range info.Deps {
-		if strings.HasPrefix(module.Path, info.Main.Path+"/") || module.Path == "penstock/plugin" {
+		if module.Path == "penstock/client" || module.Path == "penstock/plugin" {
 			continue
 		}
 		if module.Replace != nil {
