@@ -31,7 +31,8 @@ type cluster struct {
 	accepted []string // data, in order
 	keys     []string
 	offset   *apitype.SourceOffset
-	head     apitype.SourceOffset // the fingerprint; its requests are not counted
+	head     apitype.SourceOffset // the fingerprints; their requests are not counted
+	oldHead  apitype.SourceOffset // the fingerprint that 0.3.0 has stored
 	requests int
 	types    []string
 	header   http.Header // of the last request
@@ -45,8 +46,11 @@ func merge(old, next apitype.SourceOffset) apitype.SourceOffset {
 }
 
 func (c *cluster) Offset(_ context.Context, _, _, partition string) (apitype.SourceOffset, bool, error) {
-	if strings.HasSuffix(partition, ".fingerprint") {
+	if strings.HasSuffix(partition, ".v2.fingerprint") {
 		return c.head, c.head != (apitype.SourceOffset{}), nil
+	}
+	if strings.HasSuffix(partition, ".fingerprint") {
+		return c.oldHead, c.oldHead != (apitype.SourceOffset{}), nil
 	}
 	if c.offset == nil {
 		return apitype.SourceOffset{}, false, nil
@@ -55,7 +59,7 @@ func (c *cluster) Offset(_ context.Context, _, _, partition string) (apitype.Sou
 }
 
 func (c *cluster) Send(ctx context.Context, _ string, body []byte, contentType string, o client.SendOptions) (apitype.SendResult, error) {
-	if strings.HasSuffix(o.Partition, ".fingerprint") {
+	if strings.HasSuffix(o.Partition, ".v2.fingerprint") {
 		c.head = merge(c.head, *o.Offset)
 		return apitype.SendResult{}, nil
 	}

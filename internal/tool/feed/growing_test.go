@@ -2,6 +2,7 @@ package feed
 
 import (
 	"bytes"
+	"errors"
 	"hash/crc32"
 	"io"
 	"strings"
@@ -59,7 +60,7 @@ func TestARotatedFileIsRejected(t *testing.T) {
 	}
 }
 
-// The first run ends between the commit of its events and that of the fingerprint, and the second has nothing to send.
+// The first run has no space for its fingerprint, and the second has nothing to send.
 func TestALaterRunStoresAMissingFingerprint(t *testing.T) {
 	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
 		cfg := Config{Source: "s"}
@@ -71,6 +72,45 @@ func TestALaterRunStoresAMissingFingerprint(t *testing.T) {
 		require.ErrorIs(t, send(cfg, "21\n22\n23\n"), errOtherInput)
 		require.Equal(t, []string{"11", "12"}, c.accepted)
 	})
+}
+
+func TestAChangeIsNoticedAlthoughTheLastRunEndedInTheMiddleOfARequest(t *testing.T) {
+	lines := []string{"11", "12", "13"}
+	text := strings.Join(lines, "\n") + "\n"
+
+	for last := 1; last <= len(lines); last++ {
+		asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
+			cfg := Config{Source: "s", MaxEvents: 1}
+			c.after = func(request int) error {
+				if request == last {
+					return errors.New("killed")
+				}
+				return nil
+			}
+			require.ErrorContains(t, send(cfg, text), "killed")
+
+			require.ErrorIs(t, send(cfg, strings.Replace(text, lines[last-1], "99", 1)), errOtherInput)
+			require.NoError(t, send(cfg, text))
+			require.Equal(t, lines, c.accepted)
+		})
+	}
+}
+
+func TestACorrectedLineIsCheckedInPlaceOfTheRejectedOne(t *testing.T) {
+	// Of two lines with the same length, either may have the larger checksum.
+	for rejected, corrected := range map[string]string{"11": "22", "22": "11", "3333": "11", "4": "11"} {
+		asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
+			cfg := Config{Source: "s"}
+			c.before = func(int) error { return problem(400) }
+			require.Error(t, send(cfg, rejected+"\n"))
+			c.before = nil
+			require.NoError(t, send(cfg, corrected+"\n"))
+
+			require.ErrorIs(t, send(cfg, "99\n5\n"), errOtherInput)
+			require.NoError(t, send(cfg, corrected+"\n5\n"))
+			require.Equal(t, []string{corrected, "5"}, c.accepted)
+		})
+	}
 }
 
 func TestAChangeAnywhereBeforeTheOffsetIsNoticed(t *testing.T) {
@@ -90,7 +130,7 @@ func TestARunResumesFromTheOffsetsOfTheFirstRelease(t *testing.T) {
 	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
 		cfg, sent := Config{Source: "s"}, strings.Repeat("1000\n", 1000)
 		c.offset = &apitype.SourceOffset{Position: uint64(len(sent)), Record: 1000}
-		c.head = apitype.SourceOffset{Position: 4096<<32 | uint64(crc32.ChecksumIEEE([]byte(sent[:4096])))}
+		c.oldHead = apitype.SourceOffset{Position: 4096<<32 | uint64(crc32.ChecksumIEEE([]byte(sent[:4096])))}
 
 		require.ErrorIs(t, send(cfg, "2"+sent[1:]), errOtherInput)
 		require.NoError(t, send(cfg, sent+"2000\n"))

@@ -16,12 +16,12 @@ func (r *reader) skip(position uint64, want fingerprint) error {
 		return nil
 	}
 
-	// The fingerprint is behind the offset if the last run ended between their commits.
+	// A fingerprint from 0.3.0 ends before the offset. One beyond it, which a restore can leave, says nothing about these lines.
 	if want.size <= position {
 		if err := r.passTo(want.size); err != nil {
 			return err
 		}
-		if r.head.offset() != want.offset() {
+		if r.head.packed() != want.packed() {
 			return errOtherInput
 		}
 	}

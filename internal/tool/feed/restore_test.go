@@ -48,7 +48,7 @@ func TestFeedStopsIfItsOffsetGoesBackAndTheNextRunSendsTheLostLines(t *testing.T
 
 	// Each case restores the cluster at another point after the fourth line.
 	for name, restoreAt := range map[string]func(c *cluster, restore func()){
-		"before the fingerprint": func(_ *cluster, restore func()) { restore() },
+		"before the next request": func(_ *cluster, restore func()) { restore() },
 		"between two attempts": func(c *cluster, restore func()) {
 			c.before = func(int) error {
 				c.before = nil
@@ -85,12 +85,24 @@ func TestFeedStopsIfItsOffsetGoesBackAndTheNextRunSendsTheLostLines(t *testing.T
 	}
 }
 
+func TestFeedChecksItsOffsetAfterTheLastRequest(t *testing.T) {
+	c := &cluster{}
+	restore := c.backup()
+	c.after = func(int) error {
+		restore()
+		return nil
+	}
+
+	err := New(Config{Source: "app"}, c).File(ctx, file(t, "a.ndjson", "1\n"))
+	require.ErrorContains(t, err, "went back from byte 2 to 0")
+}
+
 func TestFeedChecksItsOffsetBeforeTheFirstRequestOfAResumedRun(t *testing.T) {
 	c := &cluster{}
 	restore := c.backup()
 	require.NoError(t, New(Config{Source: "app"}, c).Stream(ctx, "stdin", strings.NewReader("1\n")))
 
-	// The first two reads are those of the fingerprint and the offset, at which the run resumes.
+	// The first two reads are those of the offset at which the run resumes, and of its fingerprint.
 	reads := 0
 	restoring := failingReads{c, func() error {
 		if reads++; reads == 3 {
