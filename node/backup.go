@@ -119,12 +119,15 @@ func (n *Node) flushBackup(ctx context.Context, uploader *chain.Uploader, wasLea
 		return err
 	}
 
-	// After a crash, a node applies its latest entries again only once a leader has confirmed them.
-	if !n.storage.CleanStart && !n.cluster.CaughtUp() && n.cluster.Leader() == "" {
+	if n.behindSinceCrash() && n.cluster.Leader() == "" {
 		return uploader.CheckUnapplied(n.cluster.Status().LastIndex)
 	}
 	return nil
 }
+
+// behindSinceCrash reports whether the log may have acknowledged entries that the node hasn't applied. After a crash, it applies
+// its latest entries again only once a leader has confirmed them.
+func (n *Node) behindSinceCrash() bool { return !n.storage.CleanStart && !n.cluster.CaughtUp() }
 
 // anotherLeaderStays reports whether another node leads, and is not stopping.
 func (n *Node) anotherLeaderStays() bool {

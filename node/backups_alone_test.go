@@ -40,10 +40,12 @@ func TestAKilledNodeThatFindsNoLeaderDoesNotStopCleanWithUnsavedEvents(t *testin
 		require.NoError(t, os.RemoveAll(cfg.Node.DataDir))
 		require.NoError(t, os.Rename(killed, cfg.Node.DataDir))
 
-		alone := runOnBuckets(t, cfg, store, nil)
-		time.Sleep(time.Minute)
-		alone.stop()
-		require.ErrorContains(t, alone.wait(), backupIncomplete)
+		for start := range 2 {
+			alone := runOnBuckets(t, cfg, store, nil)
+			time.Sleep(time.Minute)
+			alone.stop()
+			require.ErrorContains(t, alone.wait(), backupIncomplete, "start %d", start+1)
+		}
 	})
 }
 

@@ -49,7 +49,7 @@ func (n *Node) delayDrain() {
 // drain stops the node in the order required by docs/internals/design/interfaces.md#clean-shutdown. It refuses new connections
 // and rejects new work, finishes accepted requests and inbound webhooks, commits known outcomes, transfers leadership, and syncs
 // the log and checkpoint. Only then does it write the clean-stop marker. If it runs out of time, the node exits with code 14
-// and no marker. If only the last upload of the backup fails, the code is 14 too, but the disk is in order and gets its marker.
+// and no marker. If only the last upload of the backup fails, the code is 14 too, but the disk is in order.
 func (n *Node) drain(servers []*http.Server, stopLoops func(), loopsDone <-chan struct{}) error {
 	limit := time.Duration(n.cfg.Drain)
 	n.log.Info("draining", "limit", limit.String())
@@ -95,7 +95,10 @@ func (n *Node) drain(servers []*http.Server, stopLoops func(), loopsDone <-chan 
 // opposite order, the marker could appear after the next process has started, and hide its crash. unsaved is
 // the result of finishBackup.
 func (n *Node) leave(failures []error, unsaved error) error {
-	if len(failures) == 0 {
+	// With a marker, the next stop would take the unapplied entries for uncommitted ones, and report a complete backup.
+	hidesCrash := unsaved != nil && n.behindSinceCrash()
+
+	if len(failures) == 0 && !hidesCrash {
 		if err := n.storage.MarkCleanStop(); err != nil {
 			failures = append(failures, err)
 		}
