@@ -266,6 +266,34 @@ func TestARangeIsRefusedIfAQueueHasPurgedCopiesOfOlderEventsBeforeLevel2(t *test
 	}, pinned)
 }
 
+func TestCopyingDeadLettersIsRefusedIfTheTargetHasPurgedTheirCopiesBeforeLevel2(t *testing.T) {
+	const copies = `"kind":"dead_letters","force":true,"to":"q"`
+
+	pinned := func(c *config.Config) { c.Cluster.MaxFeatureLevel = 1 }
+	withTrueTime(t, 1, func(t *testing.T, q queues) {
+		q.declare(keptAnHour, "", newBodies(t).timed(`"transform":"data.absent"`))
+		q.remind("t", 0, "purged")
+		require.Len(t, q.letters("w", "poison"), 1)
+		require.Equal(t, 1, q.take())
+		requireSentAndLeftOut(t, q.runJob("w", copies), 1, 0)
+		q.as("operator").must("PurgeQueue", nil)
+
+		q.nodes[0].cfg.Cluster.MaxFeatureLevel = 0
+		q.restart(0)
+		time.Sleep(20 * time.Second)
+		q.remind("later", 0, "kept")
+		require.Len(t, q.letters("w", "poison"), 2)
+
+		status, body := q.postJSON("jobs", jobAt("w", copies))
+		require.Equal(t, http.StatusConflict, status, body)
+		require.Contains(t, body, "emitter q")
+		require.Contains(t, body, "--include-cancelled")
+
+		requireSentAndLeftOut(t, q.runJob("w", copies+`,"type":"later"`), 1, 0)
+		requireSentAndLeftOut(t, q.runJob("w", copies+askedForThem), 2, 0)
+	}, pinned)
+}
+
 func TestAReplayClosesNoInvalidEventBecauseOfAFormerDefaultType(t *testing.T) {
 	withTrueTime(t, 1, func(t *testing.T, q queues) {
 		const (
