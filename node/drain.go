@@ -49,7 +49,8 @@ func (n *Node) delayDrain() {
 // drain stops the node in the order required by docs/internals/design/interfaces.md#clean-shutdown. It refuses new connections
 // and rejects new work, finishes accepted requests and inbound webhooks, commits known outcomes, transfers leadership, and syncs
 // the log and checkpoint. Only then does it write the clean-stop marker. If it runs out of time, the node exits with code 14
-// and no marker. If only the last upload of the backup fails, the code is 14 too, but the disk is in order.
+// and no marker. If only the last upload of the backup fails, the code is 14 too, but the disk is in order. It gets its marker
+// then, unless the node is still behind after a crash.
 func (n *Node) drain(servers []*http.Server, stopLoops func(), loopsDone <-chan struct{}) error {
 	limit := time.Duration(n.cfg.Drain)
 	n.log.Info("draining", "limit", limit.String())

@@ -22,7 +22,7 @@ func TestSendReportsThatItSentNothing(t *testing.T) {
 	var committed atomic.Int64
 	committed.Store(2)
 	f.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasSuffix(r.URL.Path, ".fingerprint") {
+		if strings.HasSuffix(r.URL.Path, ".checksums") || strings.HasSuffix(r.URL.Path, ".fingerprint") {
 			fmt.Fprint(w, `{}`)
 			return
 		}

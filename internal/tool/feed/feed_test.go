@@ -46,7 +46,7 @@ func merge(old, next apitype.SourceOffset) apitype.SourceOffset {
 }
 
 func (c *cluster) Offset(_ context.Context, _, _, partition string) (apitype.SourceOffset, bool, error) {
-	if strings.HasSuffix(partition, ".v2.fingerprint") {
+	if strings.HasSuffix(partition, ".checksums") {
 		return c.head, c.head != (apitype.SourceOffset{}), nil
 	}
 	if strings.HasSuffix(partition, ".fingerprint") {
@@ -59,7 +59,7 @@ func (c *cluster) Offset(_ context.Context, _, _, partition string) (apitype.Sou
 }
 
 func (c *cluster) Send(ctx context.Context, _ string, body []byte, contentType string, o client.SendOptions) (apitype.SendResult, error) {
-	if strings.HasSuffix(o.Partition, ".v2.fingerprint") {
+	if strings.HasSuffix(o.Partition, ".checksums") {
 		c.head = merge(c.head, *o.Offset)
 		return apitype.SendResult{}, nil
 	}

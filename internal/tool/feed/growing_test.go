@@ -113,6 +113,34 @@ func TestACorrectedLineIsCheckedInPlaceOfTheRejectedOne(t *testing.T) {
 	}
 }
 
+func TestAChangeIsNoticedAlthoughALongerRequestWasRejectedBeforeTheInterruptedOne(t *testing.T) {
+	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
+		cfg := Config{Source: "s"}
+		c.before = func(int) error { return problem(400) }
+		require.Error(t, send(cfg, "111111\n"))
+		c.before, c.after = nil, func(int) error { return errors.New("killed") }
+		require.ErrorContains(t, send(cfg, "11\n"), "killed")
+		c.after = nil
+
+		require.ErrorIs(t, send(cfg, "21\n22\n"), errOtherInput)
+		require.NoError(t, send(cfg, "11\n12\n"))
+		require.Equal(t, []string{"11", "12"}, c.accepted)
+	})
+}
+
+func TestARunChecksWhatTheFirstReleaseHasSentDuringARollback(t *testing.T) {
+	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
+		cfg, sent := Config{Source: "s"}, "11\n12\n"
+		require.NoError(t, send(cfg, "11\n"))
+		c.offset = &apitype.SourceOffset{Position: uint64(len(sent)), Record: 2}
+		c.oldHead = apitype.SourceOffset{Position: uint64(len(sent))<<32 | uint64(crc32.ChecksumIEEE([]byte(sent)))}
+
+		require.ErrorIs(t, send(cfg, "21\n22\n23\n"), errOtherInput)
+		require.NoError(t, send(cfg, sent+"13\n"))
+		require.Equal(t, []string{"11", "13"}, c.accepted)
+	})
+}
+
 func TestAChangeAnywhereBeforeTheOffsetIsNoticed(t *testing.T) {
 	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
 		cfg, start := Config{Source: "s"}, strings.Repeat("1000\n", 100_000)

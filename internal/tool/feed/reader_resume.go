@@ -16,12 +16,12 @@ func (r *reader) skip(position uint64, want fingerprint) error {
 		return nil
 	}
 
-	// A fingerprint from 0.3.0 ends before the offset. One beyond it, which a restore can leave, says nothing about these lines.
+	// A restore can leave a fingerprint that reaches beyond the offset, and so says nothing about these lines.
 	if want.size <= position {
 		if err := r.passTo(want.size); err != nil {
 			return err
 		}
-		if r.head.packed() != want.packed() {
+		if r.head.asRecord() != want.asRecord() {
 			return errOtherInput
 		}
 	}
