@@ -8,7 +8,6 @@ import (
 	"math"
 	"net/http"
 	"net/http/httptest"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -68,9 +67,7 @@ func withClusters(o options, setups []*penstock, use func() error) error {
 	if len(setups) == 0 {
 		return use()
 	}
-	own := o
-	own.dir = filepath.Join(o.dir, fmt.Sprint(len(setups)))
-	return withCluster(own, setups[0], func() error { return withClusters(o, setups[1:], use) })
+	return withCluster(o, setups[0], func() error { return withClusters(o, setups[1:], use) })
 }
 
 // addTracedRun loads all clusters at the same time. A virtual machine's speed changes by far more than 2 % from one
