@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -80,10 +82,12 @@ func TestOutagesHealWithDefaultSettings(t *testing.T) {
 func TestOutagesOfTwoDaysHealWithDefaultSettings(t *testing.T) {
 	systems.Only(t)
 
-	// The whole table is too slow for the race detector, which sees every row in the shorter outages.
+	// The whole table takes minutes, so only "make soak" runs it. The shorter outages always have every row.
 	failures := passingFailures()
-	if systems.Race() {
-		failures = map[string]passingFailure{"503": failures["503"]}
+	if !systems.Full() {
+		sample := []string{"401", "503", "plugin crashes"}
+		maps.DeleteFunc(failures, func(name string, _ passingFailure) bool { return !slices.Contains(sample, name) })
+		require.Len(t, failures, len(sample))
 	}
 	requireOutagesHeal(t, 48*time.Hour, failures)
 }

@@ -673,6 +673,7 @@ func TestStatusHasNoFindingForEventsThatAreNotDue(t *testing.T) {
 // The long form takes six virtual hours. The short one has the same bursts, outages and restarts in 90 minutes.
 func TestStatusRaisesNoFalseAlarmInOrdinaryHours(t *testing.T) {
 	systems.Only(t)
+	systems.OnlyInAll(t)
 	t.Parallel()
 	hour := 15 * time.Minute
 	if systems.Full() {

@@ -39,6 +39,7 @@ var jit = []string{"/usr/bin/python3", "-c", `import mmap; mmap.mmap(-1, 4096, p
 
 func TestPluginsConformInTheImagesAndUnderTheUnitsRules(t *testing.T) {
 	systems.Only(t)
+	systems.OnlyInAll(t)
 	e, err := findEngine(t)
 	if err != nil {
 		t.Skipf("no plugin ran in a container: %v", err)

@@ -31,6 +31,7 @@ type outage struct {
 
 func TestThePagesStayTrueWhileNodesComeAndGo(t *testing.T) {
 	systems.Only(t)
+	systems.OnlyInAll(t)
 
 	// A finding about handshakes takes a minute to appear, so the browser causes them while the other steps run.
 	checkHandshakes := meetCertificateWarnings(t)

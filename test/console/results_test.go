@@ -17,6 +17,7 @@ import (
 
 func TestAButtonIsOfferedOnlyIfItWorksAndSaysWhatHasHappened(t *testing.T) {
 	systems.Only(t)
+	systems.OnlyInAll(t)
 	d := openDesk(t, startCluster(t))
 
 	d.b.run("an event that isn't due is scheduled, and its copy can be cancelled", d.scheduled)

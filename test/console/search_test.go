@@ -29,6 +29,7 @@ type searches struct {
 
 func TestSearchesFindWhatIsThereOrSayWhyNot(t *testing.T) {
 	systems.Only(t)
+	systems.OnlyInAll(t)
 	c := startCluster(t)
 	s := &searches{shop: openShop(t, c), b: startBrowser(t), home: consoleOf(c.Nodes[0])}
 	s.b.logIn(s.home, rootToken)

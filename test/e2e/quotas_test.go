@@ -168,6 +168,7 @@ func TestAHostileChannelFillsOnlyItsQuotaOfTheLog(t *testing.T) {
 
 func TestOperatorsFillOnlyTheirQuotaOfTheAuditTrail(t *testing.T) {
 	systems.Only(t)
+	systems.OnlyInAll(t)
 	t.Parallel()
 	g, k := startGuarded(t, options{}, map[string][]string{
 		"eve": {"operator"}, "mallory": {"operator"}, "ada": {"operator"}, "admin": {"admin"}, "root": oneOfEach["root"],

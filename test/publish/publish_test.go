@@ -24,6 +24,7 @@ const (
 
 func TestOthersInstallTheProgramsAndImportTheLibrariesOfARelease(t *testing.T) {
 	systems.Only(t)
+	systems.OnlyInAll(t)
 	repository, origin, bin := t.TempDir(), t.TempDir(), t.TempDir()
 	git := gitEnvironment(t, origin)
 

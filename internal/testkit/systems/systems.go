@@ -2,7 +2,7 @@
 //
 // "make test" and "make test-e2e" run every test that does not call this package. "make test-systems" runs attacks,
 // exhaustive forms, tests that need root, and tests against one real server or client of each kind. "make test-all" adds
-// the other servers and clients.
+// the other servers and clients, and the slowest tests.
 package systems
 
 import (
@@ -32,7 +32,8 @@ func Only(t *testing.T) {
 }
 
 // OnlyInAll skips a systems test, or one of its subtests, unless PENSTOCK_ALL=1 or PENSTOCK_FULL=1 is set. CI does not
-// run it. Use it only for a second server or client of a kind that another test covers.
+// run it. Use it only for a second server or client of a kind that another test covers, or for one of the slowest tests.
+// List the test in docs/internals/tests.md.
 func OnlyInAll(t testing.TB) {
 	t.Helper()
 	if os.Getenv("PENSTOCK_ALL") != "1" && !Full() {
