@@ -43,7 +43,7 @@ clean: ## remove all that was built or installed in this clone
 test: check-gofmt build-core bin/report ## the package tests, and one short run of three processes
 	@test/isolate.sh test/run.sh packages smoke -- $(ARGS)
 
-test-race: race-deps bin/report ## the package tests with the race detector
+test-race: race-deps bin/report ## the package tests with the race detector; THIRD=0, 1 or 2 runs a third of them
 	@test/isolate.sh test/run.sh race -- $(ARGS)
 
 # CI fills the build cache for test-race while other tests wait.
@@ -59,7 +59,7 @@ test-systems: systems-deps build bin/report ## attacks, exhaustive forms, and on
 test-connect: connect-deps build bin/report ## only the connectors, against real servers
 	@test/run.sh connect -- $(ARGS)
 
-test-all: all-deps check-gofmt build bin/report ## all of the above, with every server and client that we test against
+test-all: all-deps check-gofmt build bin/report ## all of the above, with every server and client that we test against, and the slowest tests
 	@export PENSTOCK_ALL=1; test/isolate.sh test/run.sh packages race -- $(ARGS); status=$$?; \
 		test/run.sh e2e systems -- $(ARGS) && exit $$status
 

@@ -64,9 +64,21 @@ compile_race() {
 }
 
 # Here ./node takes as long as all other packages together, so it must have a core to itself.
+#
+# THIRD=0, 1 or 2 selects the tests by the length of their name, modulo three. So each test is in exactly one third.
 race() {
+	local names=.
+	case ${THIRD:-} in
+	"") ;;
+	[012]) names="^(...)*.{$THIRD}\$" ;;
+	*)
+		echo "FAILED: THIRD must be 0, 1 or 2, not $THIRD" >>"$results"
+		return 1
+		;;
+	esac
+
 	compile_race
-	go_test "${race_test_flags[@]}" -p "$cores" $(unit_packages)
+	go_test "${race_test_flags[@]}" -p "$cores" -run "$names" $(unit_packages)
 }
 
 # In the suites with processes, -count=1 turns the test cache off, because it does not notice a changed binary.
@@ -110,7 +122,10 @@ systems_in_each() {
 #
 # A package that mounts anything must stay among the other packages, because a new mount namespace keeps the mounts of
 # concurrent tests alive.
-without_deadlines=(./node ./jepsen/sim ./cluster/repair ./emit ./fsm ./test/publish)
+without_deadlines=(
+	./node ./jepsen/sim ./cluster ./cluster/repair ./emit ./fsm ./test/publish
+	./internal/spec/schema ./node/api ./node/audit ./node/storage/retention ./node/telemetry
+)
 after_connectors=(./test/openapi ./test/queues)
 
 other_systems_packages() {
