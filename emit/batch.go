@@ -86,6 +86,8 @@ type pushRecord struct {
 
 	// heldAfter is the batch's last failure while only an operator may send it again (held.go), and nil otherwise.
 	heldAfter *delivery.Attempt
+	// mustGiveUp means that the held batch isn't parked, so it waits for giveUpRejected and not for an operator.
+	mustGiveUp bool
 	// release is set while a job waits for its next attempt (release.go).
 	release *release
 

@@ -26,6 +26,7 @@ func (p *push) holdIfLast(batch *trackedBatch, failure delivery.Attempt, parked 
 	}
 
 	batch.pushed.heldAfter = new(failure)
+	batch.pushed.mustGiveUp = !parked
 	batch.due = time.Time{}
 
 	// The batch no longer waits for a rate limit, although its key stays throttled for as long as the destination asked.
@@ -58,12 +59,15 @@ func (p *push) resending() (n int) {
 	return n
 }
 
-// giveUpRejected turns rejected batches into dead letters, without another attempt, if the spec no longer parks them. An
-// exhausted batch is not held under such a spec, so it is given up after its next failure, like any batch without retries left.
+// giveUpRejected turns rejected batches into dead letters, without another attempt, unless they are parked. Either the spec no
+// longer parks them, or an earlier Run has given them up and could not write their dead letters (reportUnwritten).
+//
+// An exhausted batch is held only while it is parked. Otherwise it is given up after its next failure, like any batch without
+// retries left.
 func (p *push) giveUpRejected(now time.Time) {
 	for p.schedule.held.len() > 0 {
 		batch := p.schedule.held.front()
-		if p.run.parks(batch) || batch.due.After(now) || !p.giveUpFront(&p.schedule.held, causeRejected) {
+		if !batch.pushed.mustGiveUp || batch.due.After(now) || !p.giveUpFront(&p.schedule.held, causeRejected) {
 			return
 		}
 	}

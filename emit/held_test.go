@@ -130,6 +130,47 @@ func TestARejectedEventBecomesADeadLetterUnsentOnceTheSpecStopsParking(t *testin
 	}
 }
 
+// A Run that stops before it could write a dead letter commits only the failed attempt. That doesn't list the event as parked, so
+// no operator would find it if the next Run held it.
+func TestTheNextRunWritesTheDeadLetterOfARejectionThatWasNeverParked(t *testing.T) {
+	for name, c := range map[string]struct {
+		onKeyFailure string // in the first Run
+		class        delivery.Class
+		outcome      delivery.Kind
+	}{
+		"poison that isn't parked":     {"park", delivery.ClassPoison, delivery.Poison},
+		"the spec then begins to park": {"skip", delivery.ClassPermanent, delivery.Dead},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newHarness(t)
+				w.addEventWithKey(sameKey)
+				w.addEventWithKey(sameKey)
+				w.deliver = func(_ context.Context, b *Batch) Result {
+					if b.First == 1 {
+						return Result{Class: c.class, Status: 422}
+					}
+					return Result{OK: true}
+				}
+
+				cfg := config()
+				cfg.Order = spec.OrderKey
+				cfg.OnKeyFailure = c.onKeyFailure
+				w.write = func() error { return errRejected }
+				w.runAndStop(cfg, time.Minute)
+				require.Equal(t, stillPending, w.outcomeOf(1))
+
+				cfg.OnKeyFailure = "park"
+				w.write = func() error { return nil }
+				w.runAndStop(cfg, time.Minute)
+
+				require.Equal(t, c.outcome, w.outcomeOf(1))
+				require.Equal(t, []string{"c1", "c2"}, w.sentIDs())
+			})
+		})
+	}
+}
+
 // Operators find a held batch by its committed failure, which must say that the batch is parked.
 func TestABatchBeyondLoweredLimitsIsHeldOnlyOnceAFailureHasParkedIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

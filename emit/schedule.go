@@ -80,8 +80,8 @@ func (s *schedule) removeOne(batch *trackedBatch) bool {
 // add puts the batch into the appropriate queue.
 func (s *schedule) add(batch *trackedBatch, now time.Time) {
 	switch held := batch.pushed.heldAfter != nil; {
-	case held && batch.keys == nil:
-		// It cannot be parked, so giveUpRejected must find it ahead of those that are.
+	case held && batch.pushed.mustGiveUp:
+		// giveUpRejected looks only at the front, so the batch goes ahead of those that are parked.
 		s.held.pushFront(batch)
 	case held:
 		s.held.push(batch)
