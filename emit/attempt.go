@@ -46,7 +46,7 @@ type attemptDone struct {
 func (p *push) startAttempts(now time.Time) {
 	p.wakeAt = time.Time{}
 	p.startRequested(now)
-	p.giveUpRejected(now)
+	p.giveUpRejected()
 	p.giveUpSpent(now)
 
 	// An operator's retry that is still waiting lacks a slot or memory, and gets the next that is free.

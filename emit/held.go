@@ -64,10 +64,10 @@ func (p *push) resending() (n int) {
 //
 // An exhausted batch is held only while it is parked. Otherwise it is given up after its next failure, like any batch without
 // retries left.
-func (p *push) giveUpRejected(now time.Time) {
-	for p.schedule.held.len() > 0 {
-		batch := p.schedule.held.front()
-		if !batch.pushed.mustGiveUp || batch.due.After(now) || !p.giveUpFront(&p.schedule.held, causeRejected) {
+func (p *push) giveUpRejected() {
+	held := &p.schedule.held
+	for held.len() > 0 && held.front().pushed.mustGiveUp {
+		if !p.giveUpFront(held, causeRejected) {
 			return
 		}
 	}

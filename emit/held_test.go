@@ -86,7 +86,7 @@ func TestARetryOfTheEmitterCoversRejectedEventsThatAreNotReadYet(t *testing.T) {
 		cfg := config()
 		cfg.Order = spec.OrderKey
 		cfg.OnKeyFailure = "park"
-		w.prior[1] = Prior{Attempts: 1, Class: delivery.ClassPermanent, FirstFailed: time.Now(), LastFailed: time.Now()}
+		w.prior[1] = Prior{Attempts: 1, Class: delivery.ClassPermanent, Parked: true, FirstFailed: time.Now(), LastFailed: time.Now()}
 		w.control = NewControl()
 		stop := w.start(cfg)
 		time.Sleep(time.Second)
@@ -169,6 +169,44 @@ func TestTheNextRunWritesTheDeadLetterOfARejectionThatWasNeverParked(t *testing.
 			})
 		})
 	}
+}
+
+func TestAnUnreadableBatchDoesNotKeepOtherRejectionsFromBecomingDeadLetters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const events, unreadable = 5, 3
+
+		w := newHarness(t)
+		cfg := config()
+		cfg.Order = spec.OrderKey
+		cfg.OnKeyFailure = "skip"
+		cfg.Emitter.Concurrency = 1
+		w.control = NewControl()
+		stop := w.start(cfg)
+		time.Sleep(time.Second)
+
+		// The hold lets the Run read all events, and drop their payloads, before it gives any of them up.
+		_, err := w.control.Hold(t.Context(), 5*time.Second)
+		require.NoError(t, err)
+		rejected := Prior{Attempts: 1, Class: delivery.ClassPermanent, Parked: true, FirstFailed: time.Now(), LastFailed: time.Now()}
+		for seq := uint64(1); seq <= events; seq++ {
+			w.locked(func() { w.prior[seq] = rejected })
+			w.addEventWithKey(seq)
+		}
+		time.Sleep(time.Second)
+		w.inLoop(func(r *runner) { r.memory.drop(r.admitted.all()) })
+
+		w.locked(func() { w.damaged = unreadable })
+		time.Sleep(time.Minute)
+		for seq := uint64(1); seq <= events; seq++ {
+			require.Equal(t, seq != unreadable, w.outcomeOf(seq) == delivery.Dead, "event %d", seq)
+		}
+
+		w.locked(func() { w.damaged = 0 })
+		time.Sleep(time.Minute)
+		stopCleanly(t, stop)
+		require.Equal(t, delivery.Dead, w.outcomeOf(unreadable))
+		require.Empty(t, w.sentIDs())
+	})
 }
 
 // Operators find a held batch by its committed failure, which must say that the batch is parked.

@@ -80,13 +80,13 @@ func (s *schedule) removeOne(batch *trackedBatch) bool {
 // add puts the batch into the appropriate queue.
 func (s *schedule) add(batch *trackedBatch, now time.Time) {
 	switch held := batch.pushed.heldAfter != nil; {
-	case held && batch.pushed.mustGiveUp:
-		// giveUpRejected looks only at the front, so the batch goes ahead of those that are parked.
-		s.held.pushFront(batch)
-	case held:
+	case held && !batch.pushed.mustGiveUp:
 		s.held.push(batch)
 	case batch.due.After(now):
 		heap.Push(&s.notDue, batch)
+	case held:
+		// giveUpRejected looks only at the front, so the batch goes ahead of those that are parked.
+		s.held.pushFront(batch)
 	default:
 		s.queue(queueOf(batch)).push(batch)
 	}
