@@ -243,7 +243,7 @@ func (s *Service) explainRetry(f found, em fsm.EmitterInfo, run fsm.Batch, r fsm
 	bound := em.Order == spec.OrderTotal || (em.Order == spec.OrderKey && (hasKey || run.First != run.Last))
 	next := emit.Next(em.Spec.Retry, emit.Seed(em.EmitterRef, run.First), tried, bound && em.OnKeyFailure == "park", time.Duration(r.RetryAfter))
 	if delivery.RejectedForGood(r.Class, r.Cause) {
-		explainRejected(next.Parked, d)
+		explainRejected(r.Parked && next.Parked, d)
 		return
 	}
 	d.NextAttempt = em.Calendar.Convert(next.At).Format(time.RFC3339Nano)

@@ -139,13 +139,19 @@ func TestExplainIgnoresOutcomesOfAnOldEpoch(t *testing.T) {
 }
 
 func TestARejectedEventIsPromisedNoNextAttempt(t *testing.T) {
-	s, em := hooked(t, func(c *spec.Channel) { c.Order = spec.OrderTotal })
-	s.Send("orders", "a")
-	require.Equal(t, command.OK, s.Report(em, failed(1, s.Now(), delivery.ClassPermanent)))
+	for parked, want := range map[bool]string{true: "until you resend or discard it", false: "becomes a dead letter"} {
+		s, em := hooked(t, func(c *spec.Channel) { c.Order = spec.OrderTotal })
+		sent := s.Send("orders", "a")
+		rejection := failed(1, s.Now(), delivery.ClassPermanent)
+		if parked {
+			rejection.Wait = command.Wait{Head: event.Position{Index: sent.Index}, Parked: true}
+		}
+		require.Equal(t, command.OK, s.Report(em, rejection))
 
-	d := s.delivery("a")
-	require.Empty(t, d.NextAttempt)
-	require.Contains(t, d.Next, "until you resend or discard it")
+		d := s.delivery("a")
+		require.Empty(t, d.NextAttempt)
+		require.Contains(t, d.Next, want)
+	}
 }
 
 func TestAnEventWhoseVerdictCannotComeNamesTheWayOut(t *testing.T) {
