@@ -141,6 +141,19 @@ func TestARunChecksWhatTheFirstReleaseHasSentDuringARollback(t *testing.T) {
 	})
 }
 
+// A restore can fall between a run's check of the offset and its next fingerprint, whose record is then beyond the offset.
+func TestAChangeIsNoticedAlthoughARestoreHasLeftARecordBeyondTheOffset(t *testing.T) {
+	c := &cluster{}
+	send := func(text string) error {
+		return New(Config{Source: "s", MaxEvents: 1}, c).File(ctx, file(t, "a.ndjson", text))
+	}
+	require.NoError(t, send("11\n12\n13\n14\n"))
+	c.offset = &apitype.SourceOffset{Position: 3, Record: 1}
+
+	require.NoError(t, send("11\n12\n"))
+	require.ErrorIs(t, send("91\n92\n93\n"), errOtherInput)
+}
+
 func TestAChangeAnywhereBeforeTheOffsetIsNoticed(t *testing.T) {
 	asFileAndPipe(t, func(t *testing.T, c *cluster, send func(Config, string) error) {
 		cfg, start := Config{Source: "s"}, strings.Repeat("1000\n", 100_000)
