@@ -46,7 +46,7 @@ type attemptDone struct {
 func (p *push) startAttempts(now time.Time) {
 	p.wakeAt = time.Time{}
 	p.startRequested(now)
-	p.giveUpRejected()
+	p.giveUpRejected(now)
 	p.giveUpSpent(now)
 
 	// An operator's retry that is still waiting lacks a slot or memory, and gets the next that is free.
@@ -168,6 +168,9 @@ func (p *push) onAttempt(d attemptDone) {
 		p.run.finish(batch)
 	case d.err != nil || d.sent.Fate == target.NotMade:
 		batch.due = now.Add(time.Second)
+		if batch.pushed.heldAfter != nil {
+			p.giveUpAt = batch.due
+		}
 		p.putBack(batch, now)
 	case d.cause != "":
 		p.run.memory.load(batch, d.deliveries)

@@ -36,11 +36,13 @@ func (p *push) holdIfLast(batch *trackedBatch, failure delivery.Attempt, parked 
 // releaseHeld makes the held batches due, because an operator has asked for it.
 func (p *push) releaseHeld(now time.Time) {
 	p.releasedAt = p.cfg.Now()
-	for p.schedule.held.len() > 0 {
-		batch := p.schedule.held.pop()
-		batch.pushed.heldAfter = nil
-		batch.due = time.Time{}
-		p.schedule.add(batch, now)
+	for _, queue := range []*fifo[*trackedBatch]{&p.schedule.rejected, &p.schedule.held} {
+		for queue.len() > 0 {
+			batch := queue.pop()
+			batch.pushed.heldAfter = nil
+			batch.due = time.Time{}
+			p.schedule.add(batch, now)
+		}
 	}
 }
 
@@ -64,10 +66,15 @@ func (p *push) resending() (n int) {
 //
 // An exhausted batch is held only while it is parked. Otherwise it is given up after its next failure, like any batch without
 // retries left.
-func (p *push) giveUpRejected() {
-	held := &p.schedule.held
-	for held.len() > 0 && held.front().pushed.mustGiveUp {
-		if !p.giveUpFront(held, causeRejected) {
+func (p *push) giveUpRejected(now time.Time) {
+	// These batches get the slots first. So all of them wait after a failed read, or unreadable ones would take turns in every slot.
+	if now.Before(p.giveUpAt) {
+		p.wakeAt = earliest(p.wakeAt, p.giveUpAt)
+		return
+	}
+
+	for p.schedule.rejected.len() > 0 {
+		if !p.giveUpFront(&p.schedule.rejected, causeRejected) {
 			return
 		}
 	}

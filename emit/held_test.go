@@ -2,10 +2,12 @@ package emit
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"penstock/internal/delivery"
@@ -171,41 +173,78 @@ func TestTheNextRunWritesTheDeadLetterOfARejectionThatWasNeverParked(t *testing.
 	}
 }
 
-func TestAnUnreadableBatchDoesNotKeepOtherRejectionsFromBecomingDeadLetters(t *testing.T) {
+// startWithRejections starts a Run with one slot, which has to give up the events 1 to n, and must read their payloads again first.
+// It begins with that a few seconds later.
+func (w *harness) startWithRejections(t *testing.T, n uint64) (stop func() error) {
+	cfg := config()
+	cfg.Order = spec.OrderKey
+	cfg.OnKeyFailure = "skip"
+	cfg.Emitter.Concurrency = 1
+	w.control = NewControl()
+	stop = w.start(cfg)
+	time.Sleep(time.Second)
+
+	// The hold lets the Run read all events, and drop their payloads, before it gives any of them up.
+	_, err := w.control.Hold(t.Context(), 5*time.Second)
+	require.NoError(t, err)
+
+	rejected := Prior{Attempts: 1, Class: delivery.ClassPermanent, Parked: true, FirstFailed: time.Now(), LastFailed: time.Now()}
+	for seq := uint64(1); seq <= n; seq++ {
+		w.locked(func() { w.prior[seq] = rejected })
+		w.addEventWithKey(seq)
+	}
+	time.Sleep(time.Second)
+	w.inLoop(func(r *runner) { r.memory.drop(r.admitted.all()) })
+	return stop
+}
+
+func TestUnreadableRejectionsHoldUpNeitherOtherDeadLettersNorNewEvents(t *testing.T) {
+	for name, failAfter := range map[string]time.Duration{"reads fail at once": 0, "reads fail slowly": 2 * time.Second} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const rejections, newKey = 5, 1000
+				unreadable := []uint64{2, 4}
+
+				w := newHarness(t)
+				w.failAfter = failAfter
+				stop := w.startWithRejections(t, rejections)
+				w.locked(func() { w.damaged = unreadable })
+				time.Sleep(time.Minute)
+
+				w.addEventWithKey(newKey)
+				time.Sleep(time.Minute)
+				assert.Equal(t, []string{"c6"}, w.sentIDs())
+				for seq := uint64(1); seq <= rejections; seq++ {
+					assert.Equal(t, !slices.Contains(unreadable, seq), w.outcomeOf(seq) == delivery.Dead, "event %d", seq)
+				}
+
+				w.locked(func() { w.damaged = nil })
+				time.Sleep(time.Minute)
+				stopCleanly(t, stop)
+				for _, seq := range unreadable {
+					require.Equal(t, delivery.Dead, w.outcomeOf(seq))
+				}
+				require.Equal(t, []string{"c6"}, w.sentIDs())
+			})
+		})
+	}
+}
+
+func TestARetryOfTheEmitterSendsARejectionThatCouldNotBeGivenUpYet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const events, unreadable = 5, 3
-
 		w := newHarness(t)
-		cfg := config()
-		cfg.Order = spec.OrderKey
-		cfg.OnKeyFailure = "skip"
-		cfg.Emitter.Concurrency = 1
-		w.control = NewControl()
-		stop := w.start(cfg)
-		time.Sleep(time.Second)
+		stop := w.startWithRejections(t, 1)
+		w.locked(func() { w.damaged = []uint64{1} })
+		time.Sleep(10500 * time.Millisecond) // ends between two reads
 
-		// The hold lets the Run read all events, and drop their payloads, before it gives any of them up.
-		_, err := w.control.Hold(t.Context(), 5*time.Second)
+		w.locked(func() { w.damaged = nil })
+		stuck, _, err := w.control.RetryAll(t.Context())
 		require.NoError(t, err)
-		rejected := Prior{Attempts: 1, Class: delivery.ClassPermanent, Parked: true, FirstFailed: time.Now(), LastFailed: time.Now()}
-		for seq := uint64(1); seq <= events; seq++ {
-			w.locked(func() { w.prior[seq] = rejected })
-			w.addEventWithKey(seq)
-		}
-		time.Sleep(time.Second)
-		w.inLoop(func(r *runner) { r.memory.drop(r.admitted.all()) })
-
-		w.locked(func() { w.damaged = unreadable })
-		time.Sleep(time.Minute)
-		for seq := uint64(1); seq <= events; seq++ {
-			require.Equal(t, seq != unreadable, w.outcomeOf(seq) == delivery.Dead, "event %d", seq)
-		}
-
-		w.locked(func() { w.damaged = 0 })
 		time.Sleep(time.Minute)
 		stopCleanly(t, stop)
-		require.Equal(t, delivery.Dead, w.outcomeOf(unreadable))
-		require.Empty(t, w.sentIDs())
+
+		require.EqualValues(t, 1, stuck)
+		require.Equal(t, []string{"c1"}, w.sentIDs())
 	})
 }
 

@@ -11,6 +11,7 @@ type schedule struct {
 	firstAttempts, retries fifo[*trackedBatch] // are due
 	notDue                 retryHeap           // wait for their backoff, or while their key is throttled
 	held                   fifo[*trackedBatch] // wait for an operator (held.go)
+	rejected               fifo[*trackedBatch] // wait to become dead letters without another attempt (held.go)
 }
 
 // queueKind names one of the two queues of due batches.
@@ -39,8 +40,11 @@ func (s *schedule) queue(kind queueKind) *fifo[*trackedBatch] {
 // anyDue reports whether a batch waits for a slot.
 func (s *schedule) anyDue() bool { return s.firstAttempts.len()+s.retries.len() > 0 }
 
+// heldCount counts the batches that will not be sent again without an operator.
+func (s *schedule) heldCount() int { return s.held.len() + s.rejected.len() }
+
 // onlyHeld reports whether batches wait, but none of them will be sent without an operator.
-func (s *schedule) onlyHeld() bool { return s.held.len() > 0 && !s.anyDue() && len(s.notDue) == 0 }
+func (s *schedule) onlyHeld() bool { return s.heldCount() > 0 && !s.anyDue() && len(s.notDue) == 0 }
 
 // remove takes the matching retries and held batches out of the schedule, and returns them.
 func (s *schedule) remove(match func(*trackedBatch) bool) (removed []*trackedBatch) {
@@ -54,6 +58,7 @@ func (s *schedule) remove(match func(*trackedBatch) bool) (removed []*trackedBat
 
 	s.retries.deleteFunc(take)
 	s.held.deleteFunc(take)
+	s.rejected.deleteFunc(take)
 	s.notDue = slices.DeleteFunc(s.notDue, take)
 	if len(removed) > 0 {
 		heap.Init(&s.notDue)
@@ -63,7 +68,7 @@ func (s *schedule) remove(match func(*trackedBatch) bool) (removed []*trackedBat
 
 // removeOne is remove for one batch, and reports whether it was there. It doesn't rebuild the heap.
 func (s *schedule) removeOne(batch *trackedBatch) bool {
-	for _, queue := range []*fifo[*trackedBatch]{&s.held, &s.retries} {
+	for _, queue := range []*fifo[*trackedBatch]{&s.held, &s.rejected, &s.retries} {
 		if i := slices.Index(queue.all(), batch); i >= 0 {
 			queue.take(i)
 			return true
@@ -80,13 +85,12 @@ func (s *schedule) removeOne(batch *trackedBatch) bool {
 // add puts the batch into the appropriate queue.
 func (s *schedule) add(batch *trackedBatch, now time.Time) {
 	switch held := batch.pushed.heldAfter != nil; {
-	case held && !batch.pushed.mustGiveUp:
+	case held && batch.pushed.mustGiveUp:
+		s.rejected.push(batch)
+	case held:
 		s.held.push(batch)
 	case batch.due.After(now):
 		heap.Push(&s.notDue, batch)
-	case held:
-		// giveUpRejected looks only at the front, so the batch goes ahead of those that are parked.
-		s.held.pushFront(batch)
 	default:
 		s.queue(queueOf(batch)).push(batch)
 	}
