@@ -3,6 +3,7 @@ package feed
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"hash/crc32"
 	"io"
 	"strings"
@@ -152,6 +153,24 @@ func TestAChangeIsNoticedAlthoughARestoreHasLeftARecordBeyondTheOffset(t *testin
 
 	require.NoError(t, send("11\n12\n"))
 	require.ErrorIs(t, send("91\n92\n93\n"), errOtherInput)
+}
+
+// With lines of a fixed width, the requests end at sizes that agree in their lower bits.
+func TestAnUnchangedFileResumesAlthoughARestoreHasLeftARecordBeyondTheOffset(t *testing.T) {
+	const width, lines, kept = 2048, 2048, 512
+	var text strings.Builder
+	for i := range lines {
+		fmt.Fprintf(&text, "\"%0*d\"\n", width-len(`""`+"\n"), i)
+	}
+
+	c := &cluster{}
+	send := func() error { return New(Config{Source: "s"}, c).File(ctx, file(t, "a.ndjson", text.String())) }
+	require.NoError(t, send())
+
+	c.offset = &apitype.SourceOffset{Position: width * kept, Record: kept}
+	c.accepted, c.seen = c.accepted[:kept], nil
+	require.NoError(t, send())
+	require.Equal(t, lines, len(c.accepted))
 }
 
 func TestAChangeAnywhereBeforeTheOffsetIsNoticed(t *testing.T) {
