@@ -250,6 +250,8 @@ func (s *Service) explainRetry(f found, em fsm.EmitterInfo, run fsm.Batch, r fsm
 
 	ttl := time.Duration(em.Spec.Retry.TTL)
 	switch {
+	case next.Parked && !r.Parked:
+		d.Next = fmt.Sprintf("%s tries again, and parks its key if that fails: %s", em.Owner, next.Spent)
 	case next.Parked && r.Cause.InSpec():
 		d.Next = "the emitter's spec fails for it or for an event of its batch, so its key stays parked until you correct the spec or discard that event"
 	case next.Parked:

@@ -108,14 +108,16 @@ func TestAParkedKeyIsTriedAtTheSlowestPace(t *testing.T) {
 		c.Order = spec.OrderTotal
 		c.Emitters[0].Retry = spec.Retry{MaxAttempts: 2, Backoff: spec.Backoff{Min: spec.Duration(time.Second), Max: spec.Duration(time.Hour)}}
 	})
-	s.Send("orders", "a", "b")
+	sent := s.Send("orders", "a", "b")
 	first := s.Now()
 
 	require.Equal(t, command.OK, s.Report(em, failed(1, first, delivery.ClassTransient)))
 	require.NotContains(t, s.delivery("a").Next, "parked")
 	require.Contains(t, s.delivery("a").Next, "gives up after 2 attempts")
 
-	require.Equal(t, command.OK, s.Report(em, failed(1, first.Add(time.Second), delivery.ClassTransient)))
+	last := failed(1, first.Add(time.Second), delivery.ClassTransient)
+	last.Wait = command.Wait{Head: event.Position{Index: sent.Index}, Parked: true}
+	require.Equal(t, command.OK, s.Report(em, last))
 	d := s.delivery("a")
 	require.Contains(t, d.Next, "parked")
 	due, err := time.Parse(time.RFC3339Nano, d.NextAttempt)
@@ -151,6 +153,24 @@ func TestARejectedEventIsPromisedNoNextAttempt(t *testing.T) {
 		d := s.delivery("a")
 		require.Empty(t, d.NextAttempt)
 		require.Contains(t, d.Next, want)
+	}
+}
+
+// A spec with lower limits parks an event only at its next failure.
+func TestAnEventBeyondItsRetriesIsCalledParkedOnlyOnceItIs(t *testing.T) {
+	for parked, want := range map[bool]string{true: "its key is parked", false: "parks its key if that fails"} {
+		s, em := hooked(t, func(c *spec.Channel) {
+			c.Order = spec.OrderTotal
+			c.Emitters[0].Retry.MaxAttempts = 1
+		})
+		sent := s.Send("orders", "a")
+		failure := failed(1, s.Now(), delivery.ClassTransient)
+		if parked {
+			failure.Wait = command.Wait{Head: event.Position{Index: sent.Index}, Parked: true}
+		}
+		require.Equal(t, command.OK, s.Report(em, failure))
+
+		require.Contains(t, s.delivery("a").Next, want)
 	}
 }
 
