@@ -103,6 +103,16 @@ func TestAFailedEventStaysInItsBatchUntilTheFilterIsCorrected(t *testing.T) {
 	require.True(t, obstacle.Exists(), "a reload finds what the first read has found")
 }
 
+func TestAParkedBatchNamesTheEventThatHasFailed(t *testing.T) {
+	b := withFailedVerdict(t, true)
+	batch, err := b.newRun().Next(t.Context(), 0)
+	require.NoError(t, err)
+
+	failed := batch.Deliveries[1]
+	require.Equal(t, "b", failed.Event.ID)
+	require.Contains(t, batch.Prior.Obstacle.Reason, "event "+failed.Position.String()+": "+delivery.FilterFailed)
+}
+
 func TestAVerdictFromBeforeTheLevelRoseIsNotTakenBack(t *testing.T) {
 	b := withFailedVerdict(t, false)
 	b.setFilter("true")
