@@ -35,7 +35,9 @@ CloudEvents, or plain JSON. With --header, it is instead the body of one request
 Without --events, the command reads the channel's recent events, which requires the consumer role.
 
 The exit code is 1 if an event is rejected, or is poison for any emitter. It is also 1 if a filter reads a field
-that no event has, unless the emitter has accept_warnings: [no-match]. An unmatched "without" path is only a warning.`,
+that no event has, unless the emitter has accept_warnings: [no-match]. An unmatched "without" path is only a warning.
+
+On a channel that parks, an event that is listed as poison for an emitter would be parked instead, with its batch.`,
 		Args: args(cobra.MaximumNArgs(1)),
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if file == "" {

@@ -42,7 +42,7 @@ With --source, the offset in the input is committed together with the events, an
 A last line without a newline then waits for the next run, unless you use --close. If the offset goes back, as
 in a restore, the command stops. Run it again, and it resends the lost lines.
 
-An event is dropped if the channel already has its id with different content, or if its producer has cancelled it.
+An event isn't delivered if the channel already has its id with different content, or if its producer has cancelled it.
 The rest of the input is still sent, and the exit code is then 1. The exit code is 5 if there was nothing to send.`,
 		Args: args(cobra.MinimumNArgs(1)),
 		RunE: func(cmd *cobra.Command, list []string) error {

@@ -115,7 +115,7 @@ func (s *Service) trySelection(ctx context.Context, t *Trial, e *spec.Emitter, s
 		t.warnf("emitter %s: %s; if that is intended, set accept_warnings: [%s]", e.Name, whyNoMatch(result), spec.WarningNoMatch)
 	case consumer && result.Failures > 0:
 		t.Failed = true
-		t.warnf("emitter %s: its filter fails for %s of the last %s, which would be poison; penstock channel test shows why",
+		t.warnf("emitter %s: its filter fails for %s of the last %s, which would be poison or parked; penstock channel test shows why",
 			e.Name, humanize.Number(result.Failures), humanize.Count(result.OfTypes, "event"))
 	case result.OfTypes == 0 && e.Filter != "":
 		t.skip(e.Name, untriedNoEvents)
@@ -132,7 +132,7 @@ func (s *Service) tryTransform(ctx context.Context, t *Trial, e *spec.Emitter, s
 		t.skip(e.Name, untriedNoEvents)
 	case result.Failures > 0:
 		t.Failed = true
-		t.warnf("emitter %s: an expression fails for %s of the last %s that it selects, which would be poison: %s",
+		t.warnf("emitter %s: an expression fails for %s of the last %s that it selects, which would be poison or parked: %s",
 			e.Name, humanize.Number(result.Failures), humanize.Count(result.Selected, "event"), result.Reason)
 	}
 }
