@@ -11,8 +11,7 @@ import (
 )
 
 // Payloads are compressed with S2, because compression dominated the ingest profile. On webhook batches S2
-// needs 1/7 of the CPU of zstd's fastest level, and 1/3 to decompress. Its output is a third to a half larger
-// (bench/README.md).
+// needs 1/7 of the CPU of zstd's fastest level, and 1/3 to decompress. Its output is a third to a half larger.
 
 // compressFrom is the size from which compression is tried at all. A smaller payload fits into one block of
 // the log anyway.
