@@ -168,7 +168,7 @@ func (p *push) onAttempt(d attemptDone) {
 		p.run.finish(batch)
 	case d.err != nil || d.sent.Fate == target.NotMade:
 		batch.due = now.Add(time.Second)
-		if batch.pushed.heldAfter != nil {
+		if batch.pushed.heldAfter != nil && batch.pushed.mustGiveUp {
 			p.giveUpAt = batch.due
 		}
 		p.putBack(batch, now)

@@ -9,7 +9,8 @@ import (
 
 // A parked batch is held for an operator once the destination has rejected it for good, or its retries are exhausted. It then
 // waits in schedule.held, where the chooser never looks. Nothing records the hold itself: it follows from the committed
-// failures and the spec, so the next Run holds the batch too, unless the spec now allows more retries.
+// failures and the spec, so the next Run holds the batch too, unless the spec now allows more retries. A rejected batch that
+// isn't parked waits in schedule.rejected instead, to become a dead letter.
 
 const causeRejected = "the destination rejected it permanently"
 
@@ -67,13 +68,14 @@ func (p *push) resending() (n int) {
 // An exhausted batch is held only while it is parked. Otherwise it is given up after its next failure, like any batch without
 // retries left.
 func (p *push) giveUpRejected(now time.Time) {
-	// These batches get the slots first. So all of them wait after a failed read, or unreadable ones would take turns in every slot.
+	// Rejected batches get free slots before any others, so unreadable ones would keep all slots busy. The whole queue therefore
+	// pauses after a failed read, and then uses only one slot for as long as a batch is unreadable.
 	if now.Before(p.giveUpAt) {
 		p.wakeAt = earliest(p.wakeAt, p.giveUpAt)
 		return
 	}
 
-	for p.schedule.rejected.len() > 0 {
+	for p.schedule.rejected.len() > 0 && (p.unreadable == nil || p.givingUp == 0) {
 		if !p.giveUpFront(&p.schedule.rejected, causeRejected) {
 			return
 		}

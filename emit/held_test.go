@@ -173,13 +173,13 @@ func TestTheNextRunWritesTheDeadLetterOfARejectionThatWasNeverParked(t *testing.
 	}
 }
 
-// startWithRejections starts a Run with one slot, which has to give up the events 1 to n, and must read their payloads again first.
+// startWithRejections starts a Run that has to give up the events 1 to n, and must read their payloads again first.
 // It begins with that a few seconds later.
-func (w *harness) startWithRejections(t *testing.T, n uint64) (stop func() error) {
+func (w *harness) startWithRejections(t *testing.T, n uint64, slots int) (stop func() error) {
 	cfg := config()
 	cfg.Order = spec.OrderKey
 	cfg.OnKeyFailure = "skip"
-	cfg.Emitter.Concurrency = 1
+	cfg.Emitter.Concurrency = slots
 	w.control = NewControl()
 	stop = w.start(cfg)
 	time.Sleep(time.Second)
@@ -207,7 +207,7 @@ func TestUnreadableRejectionsHoldUpNeitherOtherDeadLettersNorNewEvents(t *testin
 
 				w := newHarness(t)
 				w.failAfter = failAfter
-				stop := w.startWithRejections(t, rejections)
+				stop := w.startWithRejections(t, rejections, 1)
 				w.locked(func() { w.damaged = unreadable })
 				time.Sleep(time.Minute)
 
@@ -230,10 +230,35 @@ func TestUnreadableRejectionsHoldUpNeitherOtherDeadLettersNorNewEvents(t *testin
 	}
 }
 
+func TestUnreadableRejectionsLeaveTheOtherSlotsToNewEvents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const rejections, slots, newEvents = 5, 4, 10
+
+		w := newHarness(t)
+		w.failAfter = 8 * time.Second
+		stop := w.startWithRejections(t, rejections, slots)
+		w.locked(func() { w.damaged = []uint64{1, 2, 3, 4, 5} })
+		time.Sleep(time.Minute)
+
+		for i := range newEvents {
+			w.addEventWithKey(uint64(1000 + i))
+			time.Sleep(time.Second)
+			assert.Len(t, w.sentIDs(), i+1)
+		}
+
+		w.locked(func() { w.damaged = nil })
+		time.Sleep(time.Minute)
+		stopCleanly(t, stop)
+		for seq := uint64(1); seq <= rejections; seq++ {
+			require.Equal(t, delivery.Dead, w.outcomeOf(seq))
+		}
+	})
+}
+
 func TestARetryOfTheEmitterSendsARejectionThatCouldNotBeGivenUpYet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newHarness(t)
-		stop := w.startWithRejections(t, 1)
+		stop := w.startWithRejections(t, 1, 1)
 		w.locked(func() { w.damaged = []uint64{1} })
 		time.Sleep(10500 * time.Millisecond) // ends between two reads
 

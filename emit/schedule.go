@@ -40,7 +40,7 @@ func (s *schedule) queue(kind queueKind) *fifo[*trackedBatch] {
 // anyDue reports whether a batch waits for a slot.
 func (s *schedule) anyDue() bool { return s.firstAttempts.len()+s.retries.len() > 0 }
 
-// heldCount counts the batches that will not be sent again without an operator.
+// heldCount counts the batches that get no automatic attempt, because they wait for an operator or to become dead letters.
 func (s *schedule) heldCount() int { return s.held.len() + s.rejected.len() }
 
 // onlyHeld reports whether batches wait, but none of them will be sent without an operator.
