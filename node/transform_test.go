@@ -90,7 +90,7 @@ func TestWaitingEventsGetThePresentTransformOrBecomeDeadLettersTogether(t *testi
 		require.Equal(t, []string{`["a","b"]`}, w.take())
 		dead := q.letters("w", "dead")
 		require.Len(t, dead, 2)
-		require.Contains(t, dead[0].Reason, "nothing was sent: the transform failed: 1:")
+		require.Regexp(t, `^nothing was sent: event@[0-9.]+: the transform failed: 1:`, dead[0].Reason)
 
 		q.declare(inParts, "", w.emitter(`size(data)`))
 		q.replay(apitype.ActionRequest{IDs: []string{dead[0].ID, dead[1].ID}})

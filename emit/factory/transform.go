@@ -97,7 +97,7 @@ func (s *transformingSink) build(ctx context.Context, b *sink.Batch) (_ *sink.Ba
 		d := &transformed.Deliveries[i]
 		out, err := s.transformer.Apply(ctx, d.Event)
 		if err != nil {
-			return nil, growth, fmt.Errorf("%w: %w", errTransform, err)
+			return nil, growth, fmt.Errorf("%s%w: %w", b.Blame(d), errTransform, err)
 		}
 
 		added := int64(max(0, out.Size()-len(d.Event.Data)))

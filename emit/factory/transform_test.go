@@ -53,9 +53,10 @@ func TestASinkGetsATransformedCopyOfAllOfABatchOrNothing(t *testing.T) {
 	require.Equal(t, sinktest.Batch("b", `{"a":1}`, `{"a":2}`), b, "retries and dead letters need the original")
 
 	// The second event lacks the field, so the first is not sent either.
-	res := s.Deliver(t.Context(), sinktest.Batch("b", `{"a":3}`, `{}`))
+	b = sinktest.Batch("b", `{"a":3}`, `{}`)
+	res := s.Deliver(t.Context(), b)
 	require.Equal(t, sink.Result{Unsent: true, Class: delivery.ClassPermanent, Cause: delivery.CauseTransform, Reason: res.Reason}, res)
-	require.Contains(t, res.Reason, "nothing was sent: the transform failed: 1:")
+	require.Contains(t, res.Reason, "nothing was sent: event@"+b.Deliveries[1].Position.String()+": the transform failed: 1:")
 	require.Equal(t, []string{"[1]", "[2]"}, got)
 	require.True(t, target.New(s, unleased{}, target.Config{}).JoinsBatches())
 }

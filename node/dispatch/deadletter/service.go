@@ -276,7 +276,7 @@ func (s *Service) rejectInvalid(ctx context.Context, groups map[ownedBy][]string
 	}
 }
 
-const detailStillInvalid = "it is still invalid; correct the channel's spec, or send it anyway with force (--force)"
+const detailStillInvalid = "it is still invalid, or reuses an id; correct the channel's spec, or send it anyway with force (--force)"
 
 // fill orders and counts the statuses, and checks that every id has one.
 func (a *Result) fill(ids []string, statuses map[string]emit.ReplayStatus) error {

@@ -65,16 +65,11 @@ const reasonUnselected = "the corrected filter does not select it"
 
 // failExpression parks the batch of d, or else turns d into poison.
 func (s *source) failExpression(b *emit.Batch, d *emit.Delivery, reason string) {
-	if !s.holdsKey(b, d) {
-		markExpressionFailed(d, reason)
+	if s.holdsKey(b, d) {
+		b.Prior.Obstacle.Add(delivery.CauseTransform, b.Blame(d)+reason)
 		return
 	}
-
-	// A parked batch is listed under its first event, which may be a good one.
-	if len(b.Deliveries) > 1 {
-		reason = fmt.Sprintf("event %s: %s", d.Position, reason)
-	}
-	b.Prior.Obstacle.Add(delivery.CauseTransform, reason)
+	markExpressionFailed(d, reason)
 }
 
 // filterOut commits that the unselected deliveries are filtered, and only then takes them out of b. If the rest were sent first,

@@ -3,6 +3,7 @@ package owner
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -110,7 +111,14 @@ func TestAParkedBatchNamesTheEventThatHasFailed(t *testing.T) {
 
 	failed := batch.Deliveries[1]
 	require.Equal(t, "b", failed.Event.ID)
-	require.Contains(t, batch.Prior.Obstacle.Reason, "event "+failed.Position.String()+": "+delivery.FilterFailed)
+	reason := batch.Prior.Obstacle.Reason
+	unnamed, named := strings.CutPrefix(reason, "event@"+failed.Position.String()+": ")
+	require.True(t, named, reason)
+
+	fingerprint := func(reason string) delivery.Fingerprint {
+		return delivery.FingerprintOf(event.IDKey{}, delivery.Attempt{Reason: delivery.NothingSent + reason})
+	}
+	require.Equal(t, fingerprint(unnamed), fingerprint(reason), "it is in one group with the batches of one event")
 }
 
 func TestAVerdictFromBeforeTheLevelRoseIsNotTakenBack(t *testing.T) {
