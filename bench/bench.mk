@@ -22,7 +22,7 @@ bench-builds: build bin/compare ## compare with another binary: make bench-build
 bench-bucket: build bin/versitygw ## the measurements of docs/reference/bucket.md, in several minutes
 	PENSTOCK_FULL=1 $(GO) test -count=1 -timeout 30m -run TestBucketMeasure -v ./test/e2e
 
-bench-backup: build-core ## the costs in docs/operate/backup.md, in three minutes
+bench-backup: build-core ## what a continuous backup costs in CPU and requests, in three minutes
 	PENSTOCK_FULL=1 $(GO) test -count=1 -run TestBackupMeasure -v ./test/e2e
 
 bin/compare:

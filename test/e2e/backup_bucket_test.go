@@ -215,8 +215,8 @@ func noteAcks(t *testing.T, w *writers) *sync.Map {
 	return &times
 }
 
-// It gives the figures of docs/operate/backup.md (make bench-backup). Both clusters run at the same time, so that they
-// meet the same noise.
+// It prints what a continuous backup costs (make bench-backup). Both clusters run at the same time, so that they meet
+// the same noise.
 func TestBackupMeasureCost(t *testing.T) {
 	systems.OnlyInAll(t)
 	var requests, uploaded atomic.Int64
