@@ -58,6 +58,7 @@ func rollBackAll(a *action) {
 	if !c.prepare() {
 		return
 	}
+	rewindUpstreams := a.rememberCheckpoints()
 	copies := a.copyDisks()
 
 	if !c.resume() || !c.send("lost", c.node) {
@@ -77,6 +78,7 @@ func rollBackAll(a *action) {
 	a.rolledBack.Store(true)
 	a.destinations.forgetMarks()
 	c.destination.noteRollback()
+	rewindUpstreams()
 	a.lasting(releases...)
 
 	if a.until("the cluster heals", a.healthy) && c.finish() {

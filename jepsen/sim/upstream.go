@@ -125,6 +125,26 @@ func (u *upstream) open(req *plugin.OpenSourceRequest) (*reader, error) {
 	return &reader{upstream: u, next: next, skipped: req.SkipGap}, nil
 }
 
+// rememberCheckpoints is called before all disks are copied, and rewind once they have gone back to the copies. Those must
+// hold every checkpoint that was acknowledged before, but cannot hold a later one. A source commits one even without new
+// records, if it is opened again after a batch that had none.
+func (r *run) rememberCheckpoints() (rewind func()) {
+	acked := map[*upstream]int{}
+	for _, u := range r.upstreams {
+		u.mu.Lock()
+		acked[u] = u.acked
+		u.mu.Unlock()
+	}
+
+	return func() {
+		for u, checkpoint := range acked {
+			u.mu.Lock()
+			u.acked = checkpoint
+			u.mu.Unlock()
+		}
+	}
+}
+
 // read returns the next batch of records after a random wait. Some batches have no checkpoint, so the node must keep the
 // previous one and drop the duplicates.
 func (r *reader) read(ctx context.Context, req *plugin.ReadRequest) (*plugin.SourceBatch, error) {
