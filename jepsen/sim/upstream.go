@@ -125,9 +125,11 @@ func (u *upstream) open(req *plugin.OpenSourceRequest) (*reader, error) {
 	return &reader{upstream: u, next: next, skipped: req.SkipGap}, nil
 }
 
-// rememberCheckpoints is called before all disks are copied, and rewind once they have gone back to the copies. Those must
-// hold every checkpoint that was acknowledged before, but cannot hold a later one. A source commits one even without new
-// records, if it is opened again after a batch that had none.
+// rememberCheckpoints notes each source's acknowledged checkpoint. Call it before all disks are copied, and call rewind once
+// they are back at the copies, because a copy cannot hold a checkpoint that was committed after it.
+//
+// Checkpoints can advance even though no records are made any more: if the last batch had no checkpoint, a restarted source
+// reads it again and may then commit one.
 func (r *run) rememberCheckpoints() (rewind func()) {
 	acked := map[*upstream]int{}
 	for _, u := range r.upstreams {
